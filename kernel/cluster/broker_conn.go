@@ -117,12 +117,8 @@ func (b *brokerConns) serve(l net.Listener) {
 
 // handle passes a member's call to the handler.
 func (b *brokerConns) handle(srv any, s grpc.ServerStream) error {
-	from, err := callerOf(s.Context())
-	if err != nil {
+	if _, err := b.node.memberCaller(s.Context()); err != nil { // it may have been removed since its hello
 		return err
-	}
-	if !b.node.knows(from) { // it may have been removed since its hello
-		return errNotMember(from)
 	}
 	return (*b.handler.Load())(srv, s)
 }

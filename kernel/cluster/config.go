@@ -38,6 +38,11 @@ type Config struct {
 	// Secret is the cluster-wide secret that is passed to joining nodes.
 	Secret  []byte
 	Version string
+	// DataGroups is the number of data groups; 0 means one per node. ReplicationFactor is
+	// the number of replicas of each; 0 means 3. ReplaceAfter is how long a node may be
+	// unreachable before its replicas move; 0 means 5 minutes. The catalog leader's values apply.
+	DataGroups, ReplicationFactor int
+	ReplaceAfter time.Duration
 	// Leaders receives the leaders that peers report. The caller keeps it informed of the
 	// local replicas.
 	Leaders *Leaders
@@ -80,18 +85,28 @@ type Group struct {
 	// while it is open. It is nil if the group has no segments.
 	Segment func(id uint64) (Segment, int64, error)
 	// Barrier is called on the leader and returns an index that covers every write
-	// confirmed before the call. It is nil if the group does not support barriers.
+	// confirmed before the call.
 	Barrier func(ctx context.Context) (uint64, error)
+	// Backup writes the replica's backup stream. It is nil if the group has none.
+	Backup func(ctx context.Context, w io.Writer) error
+	// Close closes the replica before it is deleted. It is nil for the catalog.
+	Close func()
 	// HandOver finishes the leader's pending work and transfers leadership to another
 	// node. If it is nil, leadership is transferred immediately.
 	HandOver func(ctx context.Context, to string) error
 }
 
-// Replicas are the Raft groups whose membership a Node reconciles. The first group is the
-// catalog.
+// Replicas are a node's Raft groups.
 type Replicas struct {
 	Catalog Catalog
-	Groups  []Group
+	Groups  []Group  // the open replicas, sorted by ID; the first is the catalog's
+	WAL     *wal.WAL // holds the logs of all groups
+
+	// Open opens the replica of a data group, creating it if necessary. With bootstrap set,
+	// an empty replica starts the group as its only member.
+	Open func(id uint32, bootstrap bool) (*Group, error)
+	// Drop deletes a closed replica. It passes term and index to raftgroup.Retire.
+	Drop func(id uint32, term, index uint64) error
 }
 
 func (g *Group) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }

@@ -4,7 +4,12 @@
 // A [Node] is opened before the Raft groups, because it provides their transports. A new
 // node calls [Node.Join]; a restarted member calls [Node.Announce]. The cluster refuses a
 // node whose data directory was wiped, copied, rolled back or removed. After
-// [Node.Attach], a reconciler keeps the Raft configurations in line with the catalog.
+// [Node.Attach], a reconciler makes the cluster follow the catalog:
+//
+//   - The catalog leader assigns replicas and preferred leaders to nodes (plan.go).
+//   - Each node opens the replicas assigned to it and deletes the others (replicas.go).
+//   - Each group's leader adds, promotes and removes members one at a time (membership.go),
+//     and hands leadership to the preferred node (leader_transfer.go).
 //
 // Every connection starts with a hello (package metasvc/transport). Before two nodes
 // exchange Raft messages, each checks that the other's logs contain everything it has

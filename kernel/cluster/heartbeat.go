@@ -24,41 +24,28 @@ const (
 	maxPeerStatuses = 4 * catalog.MaxNodes
 )
 
-// Info is the status that a node sends in a heartbeat.
-type Info struct {
-	Node, Raft, Incarnation, Address string
-	Boot                             uint64
-	Listeners                        []catalog.Listener
-	Version                          string
-	Clock                            int64 // the node's time in milliseconds; 0 if not reported
-	Low                              bool  // low on disk space
-	Slow                             bool  // log writes are slow
-	Reach                            int   // number of peers with connectivity in both directions
-	Attached                         bool  // Groups is valid
-	Groups                           []GroupInfo
-}
+// Info is the status that a node sends in a heartbeat. It is immutable.
+type Info = clusterpb.Info
 
 // GroupInfo is the status of a node's replica of a Raft group.
-type GroupInfo struct {
-	Group           uint32
-	Leader          string // Raft ID of the known leader; the node's own ID only once it is ready to lead
-	Term            uint64
-	Last            uint64 // last log index
-	Commit          uint64
-	Applied         uint64
-	FullyReplicated bool
-	Behind          []string // Raft IDs of lagging members; set only by the leader
-}
+type GroupInfo = clusterpb.GroupInfo
 
 // peerStatus is the last known status of a peer.
 type peerStatus struct {
 	id      Identity  // the most recently seen process
 	info    *Info     // its last status; nil if none was received
-	at      time.Time // when info was received
+	at      time.Time // when info was received; zero once the peer is unreachable
+	seen time.Time // when a process that was not refused last reported
 	checked bool      // the process passed the rollback check
 	refused *Refusal  // the process failed the rollback check
 
 	asked, answered time.Time // last heartbeat started by the peer, and by this node
+}
+
+// reportedSince reports whether the peer has sent a status since the given time and was not
+// refused.
+func (a *peerStatus) reportedSince(since time.Time) bool {
+	return a.info != nil && a.refused == nil && !a.at.Before(since)
 }
 
 // peerTable holds the status of each peer, by Raft ID.
@@ -113,18 +100,27 @@ func (a *peerTable) replace(before, id Identity) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if one := a.list[id.Raft]; one != nil && one.id.Boot == before.Boot {
-		*one = peerStatus{id: id}
+		*one = peerStatus{id: id, seen: one.seen}
 	}
 }
 
-// recordInfo stores the status that a process has reported.
-func (a *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) {
+// recordInfo stores the status that a process has reported. It returns false if a later one
+// has overtaken it.
+func (a *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newest bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if one := a.list[info.Raft]; one != nil && one.id.Boot == info.Boot {
-		one.info, one.at = info, time.Now()
-		one.checked, one.refused = one.checked || checked, refused
+	one := a.list[info.Raft]
+	if one == nil || one.id.Boot != info.Boot {
+		return false
 	}
+	if newest = info.Sequence >= one.info.GetSequence(); newest {
+		one.info = info
+	}
+	one.at, one.checked, one.refused = time.Now(), one.checked || checked, refused
+	if refused == nil {
+		one.seen = one.at
+	}
+	return newest
 }
 
 // note updates the status of a known peer.
@@ -134,6 +130,18 @@ func (a *peerTable) note(raftID string, change func(*peerStatus)) {
 	if one := a.list[raftID]; one != nil {
 		change(one)
 	}
+}
+
+// anyLow reports whether any peer's last status reported low disk space.
+func (a *peerTable) anyLow() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, one := range a.list {
+		if one.info.GetLow() {
+			return true
+		}
+	}
+	return false
 }
 
 // markUnreachable expires a peer's status immediately.
@@ -348,22 +356,20 @@ func (n *Node) resolve(raftID string) (string, error) {
 func (n *Node) exchange(ctx context.Context, raftID, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
-	var reply heartbeatReply
-	who, err := n.links.call(ctx, raftID, address, methodHeartbeat, heartbeatRequest{n.info()}, &reply)
+	reply, who, err := call(ctx, n, raftID, address, clusterpb.NodeClient.Heartbeat, n.info())
 	if err != nil {
 		return err
 	}
 	if reply.Refused != nil {
-		reply.Refused.From = who.Raft
-		return reply.Refused
+		return decodeRefusal(reply.Refused, who.Raft)
 	}
 	n.peers.note(who.Raft, func(one *peerStatus) { one.answered = time.Now() })
 	return n.recordInfo(who, reply.Info)
 }
 
 // recordInfo processes the status that a peer has reported.
-func (n *Node) recordInfo(who Identity, info Info) error {
-	if info.Raft != who.Raft || info.Boot != who.Boot {
+func (n *Node) recordInfo(who Identity, info *Info) error {
+	if info.GetRaft() != who.Raft || info.Boot != who.Boot {
 		return errors.New("cluster: status heartbeat does not match the peer's identity")
 	}
 	var refused *Refusal
@@ -371,15 +377,17 @@ func (n *Node) recordInfo(who Identity, info Info) error {
 	// Each process is checked once: a directory can only be rolled back while no process
 	// uses it, and a later status may be older than acknowledgments received since.
 	if ready && !n.peers.get(info.Raft).checked {
-		refused = n.rollback.check(info.Raft, info.Groups)
+		refused = n.rollback.check(info)
 	}
-	n.peers.recordInfo(&info, ready && refused == nil, refused)
+	newest := n.peers.recordInfo(info, ready && refused == nil, refused)
 	if refused != nil {
 		return refused
 	}
-	for _, g := range info.Groups {
-		n.cfg.Leaders.report(g.Group, info.Raft, g.Term, g.Leader == info.Raft)
+	if !newest {
+		return nil
 	}
+	n.cfg.Leaders.report(info.Raft, info.Groups)
+	n.wakeReconciler()
 	if info.Clock != 0 && n.cfg.OnClock != nil {
 		n.cfg.OnClock(info.Raft, info.Clock)
 	}
@@ -387,31 +395,49 @@ func (n *Node) recordInfo(who Identity, info Info) error {
 }
 
 // info returns this node's status.
-func (n *Node) info() Info {
+func (n *Node) info() *Info {
+	n.infoMu.Lock()
+	defer n.infoMu.Unlock()
+	n.sequence++
 	self := n.Self()
-	info := Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot,
-		Listeners: sortedListeners(n.cfg.Listeners), Version: n.cfg.Version}
+	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: n.sequence,
+		Listeners: n.cfg.Listeners, Version: n.cfg.Version, Low: n.low(), Slow: n.slow(), Stopping: n.stopping.Load(), Placed: n.placed.Load()}
 	if n.cfg.Clock != nil {
 		info.Clock = n.cfg.Clock()
 	}
-	info.Low, info.Slow = n.low(), n.slow()
 	r := n.replicas.Load()
 	if r == nil {
 		return info
 	}
-	info.Attached, info.Reach = true, n.reached()
+	info.Attached, info.Reach = true, int32(n.reached())
 	for i := range r.Groups {
-		g := &r.Groups[i]
-		leads, leader := g.Raft.Leader()
-		if leader == self.Raft && !leads {
-			leader = ""
+		info.Groups = append(info.Groups, n.groupInfo(&r.Groups[i]))
+	}
+	for _, id := range r.WAL.Groups() {
+		if r.group(id) == nil {
+			term, last := raftgroup.Retired(r.WAL.Group(id))
+			info.Dropped = append(info.Dropped, &GroupInfo{Group: id, Term: term, Last: last})
 		}
-		one := GroupInfo{Group: g.ID, Leader: leader, Term: g.Raft.Term(), Last: g.Raft.LastIndex(),
-			Commit: g.Raft.CommitIndex(), Applied: g.Raft.AppliedIndex(), FullyReplicated: g.fullyReplicated()}
-		if leads {
-			one.Behind = n.rollback.behind(g.ID, g.Raft)
-		}
-		info.Groups = append(info.Groups, one)
 	}
 	return info
+}
+
+// groupInfo returns the status of a local replica.
+func (n *Node) groupInfo(g *Group) *GroupInfo {
+	term := g.Raft.Term() // read first, so that a leader never claims a later term
+	leads, _ := g.Raft.Leader()
+	servers, committed := g.Raft.Configuration()
+	one := &GroupInfo{Group: g.ID, Leads: leads && term == g.Raft.Leadership().Term, Term: term, Last: g.Raft.LastIndex(), Commit: g.Raft.CommitIndex(),
+		Applied: g.Raft.AppliedIndex(), FullyReplicated: g.fullyReplicated(), Floor: g.Raft.Floor(), Committed: committed}
+	for _, s := range servers {
+		if s.Learner {
+			one.Learners = append(one.Learners, s.ID)
+		} else {
+			one.Voters = append(one.Voters, s.ID)
+		}
+	}
+	if one.Leads {
+		one.Behind = n.rollback.behind(g.ID, g.Raft)
+	}
+	return one
 }

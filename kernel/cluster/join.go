@@ -24,6 +24,10 @@ const (
 	bootstrapAfter = 3 * time.Second
 	// announceTime is how long a restarting member waits for its peers.
 	announceTime = 3 * time.Second
+	// A joining node sends heartbeats every joinHeartbeatInterval, for at most
+	// joinHeartbeatTime, because each step of the join waits for its status.
+	joinHeartbeatInterval = 100 * time.Millisecond
+	joinHeartbeatTime = 10 * time.Second
 )
 
 // JoinResponse is the result of a successful join.
@@ -57,6 +61,7 @@ func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 		w, err := n.askToJoin(ctx, others)
 		if err == nil {
 			n.updateSelf(func(id *Identity) { id.Cluster = w.Cluster })
+			n.joined.Store(true)
 			return w, nil
 		}
 		if n.final(err) {
@@ -69,13 +74,10 @@ func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 				return JoinResponse{}, ErrBootstrap
 			}
 		}
-		if logged.text != err.Error() || time.Since(logged.at) > logInterval {
-			logged = lastLogged{err.Error(), time.Now()}
+		if logged.due(err) {
 			n.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
-		select {
-		case <-time.After(joinPause):
-		case <-ctx.Done():
+		if !pause(ctx, joinPause) {
 			return JoinResponse{}, fmt.Errorf("cluster: join: %w (%w)", ctx.Err(), err)
 		}
 	}
@@ -166,67 +168,80 @@ func (n *Node) askToJoin(ctx context.Context, seeds []string) (JoinResponse, err
 func (n *Node) askOne(ctx context.Context, address string) (w JoinResponse, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatTimeout)
 	defer cancel()
-	var reply joinReply
-	who, err := n.links.call(ctx, "", address, methodJoin, enterRequest{joinRequest{Listeners: sortedListeners(n.cfg.Listeners), Version: n.cfg.Version}, n.cfg.Former}, &reply)
+	req := &clusterpb.JoinRequest{Listeners: n.cfg.Listeners, Version: n.cfg.Version}
+	if f := n.cfg.Former; f != nil {
+		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
+	}
+	reply, who, err := call(ctx, n, "", address, clusterpb.NodeClient.Join, req)
 	switch {
 	case err == nil && reply.Refused != nil:
-		err = reply.Refused
-	case err == nil && reply.JoinResponse != nil:
-		return *reply.JoinResponse, "", nil
+		err = decodeRefusal(reply.Refused, "")
+	case err == nil:
+		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret}, reply.Leader, nil
 	}
 	switch {
-	case err != nil && who.Cluster != "":
+	case who.Cluster != "":
 		err = errMember{err}
-	case err != nil && who.Node != "":
+	case who.Node != "":
 		err = errNonMember{err}
 	}
-	return JoinResponse{}, reply.Leader, err
+	return JoinResponse{}, "", err
 }
 
-// answerJoin handles the Join RPC. Only the catalog leader admits nodes; the others
-// redirect to it.
-func (n *Node) answerJoin(ctx context.Context, from Identity, req *enterRequest) (*joinReply, error) {
-	refuse := func(code transport.Code, format string, args ...any) (*joinReply, error) {
-		return &joinReply{Refused: &Refusal{Code: code, Reason: fmt.Sprintf(format, args...)}}, nil
+// Join implements clusterpb.NodeServer.
+func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*clusterpb.JoinReply, error) {
+	from, err := callerOf(ctx)
+	if err != nil {
+		return nil, err
 	}
+	leader, err := s.answerJoin(ctx, from, req)
+	switch {
+	case err != nil:
+		return &clusterpb.JoinReply{Refused: encodeRefusal(err)}, nil
+	case leader != "":
+		return &clusterpb.JoinReply{Leader: leader}, nil
+	}
+	return &clusterpb.JoinReply{Cluster: s.Self().Cluster, Secret: s.sharedSecret()}, nil
+}
+
+// answerJoin admits a node if this node leads the catalog, and otherwise returns the leader's
+// address.
+func (n *Node) answerJoin(ctx context.Context, from Identity, req *clusterpb.JoinRequest) (redirect string, err error) {
 	self, r := n.Self(), n.replicas.Load()
 	if self.Cluster == "" || r == nil {
-		return refuse(transport.CodeStarting, "node %s is not ready yet", self.Node)
+		return "", &Refusal{Code: transport.CodeStarting, Reason: fmt.Sprintf("node %s is not ready yet", self.Node)}
 	}
 	if from.Cluster != "" && from.Cluster != self.Cluster {
-		return refuse(transport.CodeCluster, "%v", errClusterMismatch(self, from))
+		return "", errClusterMismatch(self, from)
 	}
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
 		address, err := n.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {
-			return refuse(transport.CodeNotLeader, "the cluster has no leader")
+			return "", &Refusal{Code: transport.CodeNotLeader, Reason: "the cluster has no leader"}
 		}
-		return &joinReply{Leader: address}, nil
+		return address, nil
 	}
 	if from.Node == "" || from.Raft == "" || from.Incarnation == "" || strings.ContainsAny(from.Node+from.Raft, "\x00/") {
-		return refuse(transport.CodeOther, "missing or invalid node name")
+		return "", errors.New("missing or invalid node name")
 	}
-	if err := req.check(from); err != nil {
-		return refuse(transport.CodeOther, "%v", err)
+	if err := checkJoin(req, from); err != nil {
+		return "", err
 	}
 	if req.Former != nil {
-		if err := n.replace(ctx, from, *req.Former); err != nil {
-			return &joinReply{Refused: asRefusal(err)}, nil
+		if err := n.replace(ctx, from, req.Former); err != nil {
+			return "", err
 		}
 	}
 	if err := n.checkMembership(from); err != nil {
-		return &joinReply{Refused: asRefusal(err)}, nil
+		return "", err
 	}
 	if err := n.reach(ctx, from); err != nil {
-		return &joinReply{Refused: unreachable(from, err)}, nil
+		return "", unreachable(from, err)
 	}
-	_, err := r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
-		Address: from.Address, Listeners: req.Listeners, Version: req.Version}})
-	if err != nil {
-		return &joinReply{Refused: asRefusal(err)}, nil
-	}
-	n.wakeReconciler()
-	return &joinReply{JoinResponse: &JoinResponse{Cluster: self.Cluster, Secret: n.sharedSecret()}}, nil
+	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
+		Address: from.Address, Listeners: sortedListeners(req.Listeners), Version: req.Version}})
+	n.triggerHeartbeat()
+	return "", err
 }
 
 // Limits on the data in a join request, which every node stores and displays.
@@ -235,14 +250,14 @@ const (
 	maxListeners  = 32
 )
 
-// check returns an error if the request exceeds the limits or has unprintable characters.
-func (r *joinRequest) check(from Identity) error {
+// checkJoin returns an error if a request exceeds the limits or has unprintable characters.
+func checkJoin(r *clusterpb.JoinRequest, from Identity) error {
 	if len(r.Listeners) > maxListeners {
 		return fmt.Errorf("too many listeners: %d (limit %d)", len(r.Listeners), maxListeners)
 	}
 	reported := []string{from.Node, from.Incarnation, from.Address, r.Version}
-	for _, f := range r.Listeners {
-		reported = append(reported, f.Name, f.Address)
+	for name, address := range r.Listeners {
+		reported = append(reported, name, address)
 	}
 	for _, s := range reported {
 		if len(s) > maxFieldBytes || strings.ContainsFunc(s, func(c rune) bool { return c == unicode.ReplacementChar || !unicode.IsPrint(c) }) {
@@ -341,38 +356,56 @@ func (n *Node) checkForeignSeeds(refused error, foreign []error, seeds int) erro
 	return refused
 }
 
-// JoinComplete returns a channel that is closed once this node is a voter in every group,
-// or a learner in groups that already have enough voters. Until then the cluster tolerates
-// fewer failures than its size suggests.
+// JoinComplete returns a channel that is closed once this node has its place in the catalog
+// and, after Join, votes in the data groups that were assigned to it and leads those that
+// were created for it. Until then the cluster tolerates fewer failures than its size suggests.
 func (n *Node) JoinComplete() <-chan struct{} { return n.joinComplete }
 
-// observeJoin closes the JoinComplete channel when the join is complete. Only the observe
-// goroutine calls it.
-func (n *Node) observeJoin(r *Replicas, self Identity) {
+func (n *Node) joinDone() bool {
 	select {
 	case <-n.joinComplete:
-		return
+		return true
 	default:
+		return false
 	}
-	if !slices.ContainsFunc(r.Groups, func(g Group) bool { return lacksVote(g.Raft.Servers(), self.Raft) }) {
+}
+
+// observeJoin closes the JoinComplete channel when the join is complete. Only the reconciler
+// calls it.
+func (n *Node) observeJoin(v *view) {
+	if n.joinDone() {
+		return
+	}
+	own := v.replica(v.self, metasvc.CatalogGroup)
+	inCatalog := slices.Contains(own.Voters, v.self) || isMember(own, v.self) && len(own.Voters) >= catalogVoters
+	if inCatalog && (!n.joined.Load() || v.placed()) {
 		close(n.joinComplete)
 	}
 }
 
-// lacksVote reports whether a group with these servers has yet to add or promote the node.
-func lacksVote(servers []raftgroup.Server, raftID string) bool {
-	member, voters := false, 0
-	for _, s := range servers {
-		if s.ID == raftID && !s.Learner {
+// placed reports whether the planner has considered this node and the node has taken up its
+// replicas.
+func (v *view) placed() bool {
+	_, controller := v.group(metasvc.CatalogGroup)
+	p := v.infos[controller].GetPlaced()
+	if !slices.Contains(p.GetNodes(), v.self) {
+		return false
+	}
+	for _, d := range v.dataGroups() {
+		g, leader := v.group(d.ID)
+		switch {
+		case !slices.Contains(d.Replicas, v.self):
+		case !slices.Contains(g.GetVoters(), v.self):
+			return false
+		case !d.Ready && !slices.ContainsFunc(v.nodes, func(c *catalog.Node) bool { return !v.up(c.Raft) }):
+			return false
+		case d.Replicas[0] == v.self && leader != v.self && healthOf(v.infos[v.self]) == healthy && !v.node(v.self).Draining:
 			return false
 		}
-		member = member || s.ID == raftID
-		if !s.Learner {
-			voters++
-		}
 	}
-	return !member || voters < maxVoters
+	return v.state.Revision() >= p.Revision
 }
+
 
 // Bootstrap guard. A node with an empty data directory and no seeds cannot tell a first
 // start from a lost disk. The members of an existing cluster keep dialing its address, so

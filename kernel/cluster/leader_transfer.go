@@ -1,28 +1,25 @@
 package cluster
 
-import (
-	"context"
-	"slices"
-	"time"
-
-	"github.com/trivium-mq/trivium/metasvc/catalog"
-)
-
-// Raft only needs a leader that reaches a quorum. Clients need more: a node that cannot
-// reach the leader cannot serve its clients, and no client is served while the leaders of
-// the two groups cannot reach each other. Leadership therefore moves to a voter with
-// better connectivity.
-
 const (
 	// reachTime is how long a heartbeat counts as evidence of connectivity.
 	reachTime = 5 * heartbeatInterval / 2
 	// candidateTime is how long a voter must report better connectivity before it gets the
 	// leadership. It exceeds reachTime because nodes notice a change at different times.
 	candidateTime = 3 * heartbeatInterval
+
+	// handBackTime is how long the preferred leader must be fit to lead before it gets the
+	// leadership back. It is handBackAgain if the same process got it, and lost it again,
+	// within handBackMemory.
+	handBackTime   = 2 * heartbeatInterval
+	handBackAgain  = 10 * heartbeatInterval
+	handBackMemory = time.Minute
+
+	// resignPollTime is how long a stopping node waits for the status of its peers.
+	resignPollTime = 200 * time.Millisecond
 )
 
-// reached counts the members with recent heartbeats in both directions. Both matter: the
-// leader dials Raft connections, and followers dial client connections.
+// reached counts the members with recent heartbeats in both directions. Raft only needs a
+// leader that reaches a quorum, but every node's clients must reach it.
 func (n *Node) reached() (members int) {
 	for _, p := range n.others() {
 		if a := n.peers.get(p.Raft); time.Since(a.asked) < reachTime && time.Since(a.answered) < reachTime {
@@ -32,61 +29,136 @@ func (n *Node) reached() (members int) {
 	return members
 }
 
-// transferCandidate is a voter with better connectivity than the leader.
+// transferCandidate is a voter that should get the leadership if its state lasts.
 type transferCandidate struct {
 	raft  string // "" = none
 	since time.Time
 }
 
 // lasts records the current candidate, as reported at the given time, and returns whether
-// it has been the candidate for candidateTime.
-func (o *transferCandidate) lasts(raftID string, reported time.Time) bool {
+// it has been the candidate for d.
+func (o *transferCandidate) lasts(raftID string, reported time.Time, d time.Duration) bool {
 	if o.raft != raftID {
 		*o = transferCandidate{raftID, reported}
 	}
-	return raftID != "" && reported.Sub(o.since) >= candidateTime
+	return raftID != "" && reported.Sub(o.since) >= d
 }
 
-// transferForReach transfers leadership to a voter that reaches more members than this
-// node, if there is one. A stranded catalog goes to any voter that knows the placement
-// group's leader.
-func (n *Node) transferForReach(ctx context.Context, g *Group, o *transferCandidate) error {
-	to, most := "", n.reached()
-	if n.stranded(g) {
-		most = -1
+// handBack is the last transfer to a preferred leader.
+type handBack struct {
+	boot uint64 // of the target
+	at   time.Time
+}
+
+// transferStep returns the step that moves leadership to a more suitable voter, or nil.
+func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
+	if c, m := v.node(v.self), l.mark; c.Draining || c.Leaving {
+		return func(ctx context.Context) error { return n.transferAway(ctx, v, g, &m) }
 	}
-	for _, s := range g.Raft.Servers() { // the order is stable, so ties pick the same candidate
-		if i := n.statusSince(s.ID, time.Now().Add(-reachTime)); i != nil && i.Reach > most && !s.Learner && n.mayTransferForReach(g, i) {
-			to, most = s.ID, i.Reach
+	own := v.infos[v.self]
+	transfer := func(to, reason string) step {
+		l.better, l.preferred = transferCandidate{}, transferCandidate{} // each attempt pauses clients
+		return func(ctx context.Context) error {
+			n.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership " + reason)
+			return g.handOver(ctx, to)
 		}
 	}
-	if !o.lasts(to, n.peers.get(to).at) {
-		return nil
+	better, most, preferred := "", own.Reach, ""
+	for _, id := range v.successors(g.ID, &l.mark) {
+		switch i := v.infos[id]; {
+		case healthOf(i) < healthOf(own): // such a leader blocks or refuses every publish
+			return transfer(id, "because the disk is "+healthOf(own).String())
+		case healthOf(i) > healthOf(own) || time.Since(v.at[id]) > reachTime:
+		case id == v.preferred(g.ID) && i.Reach >= own.Reach:
+			preferred = id
+		case i.Reach > most:
+			better, most = id, i.Reach
+		}
 	}
-	*o = transferCandidate{} // delay the next attempt, because each one pauses clients
-	n.log.Warn().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership to a node that reaches more members")
-	return g.handOver(ctx, to)
+	wait, boot := handBackTime, v.infos[preferred].GetBoot()
+	if boot == l.returned.boot && time.Since(l.returned.at) < handBackMemory {
+		wait = handBackAgain
+	}
+	switch {
+	case l.preferred.lasts(preferred, v.at[preferred], wait):
+		l.returned = handBack{boot, time.Now()}
+		return transfer(preferred, "to the preferred leader")
+	case l.better.lasts(better, v.at[better], candidateTime):
+		return transfer(better, "to a node that reaches more members")
+	}
+	return nil
 }
 
-// mayTransferForReach reports whether a better-connected voter would keep the leadership.
-// The catalog stays with the placement group's leader; once separated, it may go to any
-// voter, which passes it on.
-func (n *Node) mayTransferForReach(g *Group, i *Info) bool {
-	if n.drains(g) {
-		return i.diskHealth() <= n.diskHealth() && slices.Contains(n.successors(g, nil), i.Raft)
+// preferred returns the Raft ID of a group's preferred leader. The catalog has none.
+func (v *view) preferred(group uint32) string {
+	if d, ok := v.state.DataGroup(group); ok && len(d.Replicas) > 0 {
+		return d.Replicas[0]
 	}
-	if n.stranded(g) {
-		return slices.ContainsFunc(i.Groups, func(o GroupInfo) bool { return o.Group == n.dataGroup() && o.Leader != "" })
-	}
-	serves, _ := n.replicas.Load().group(n.dataGroup()).Raft.Leader()
-	return !serves
+	return ""
 }
 
-// stranded reports whether g is the catalog and this node knows no placement group leader
-// to transfer it to.
-func (n *Node) stranded(g *Group) bool {
-	_, leader := n.replicas.Load().group(n.dataGroup()).Raft.Leader()
-	return !n.drains(g) && leader == ""
+// successors returns the voters that can take over a group that this node leads, best first:
+// by disk health, then the preferred leader, the assigned replicas, and those that lead fewer
+// groups.
+func (v *view) successors(group uint32, m *mark) []string {
+	list := slices.DeleteFunc(slices.Clone(v.replica(v.self, group).GetVoters()), func(id string) bool {
+		c := v.node(id)
+		return id == v.self || c == nil || c.Draining || c.Leaving || !v.caughtUp(id, group, m) || v.infos[id].Stopping
+	})
+	d, isData := v.state.DataGroup(group)
+	rank := func(id string) []int {
+		leads := 0
+		for _, g := range v.infos[id].Groups {
+			leads += count(g.Leads)
+		}
+		return []int{int(healthOf(v.infos[id])), count(id != v.preferred(group)), count(isData && !slices.Contains(d.Replicas, id)), leads}
+	}
+	slices.SortStableFunc(list, func(a, b string) int { return slices.Compare(rank(a), rank(b)) })
+	return list
+}
+
+var errNoSuccessor = errors.New("no other voter can take over leadership")
+
+// transferAway transfers leadership to the best other voter that accepts it.
+func (n *Node) transferAway(ctx context.Context, v *view, g *Group, m *mark) error {
+	successors := v.successors(g.ID, m)
+	if len(successors) == 0 { // under load no voter may appear caught up; Raft then waits for one or fails
+		successors = v.successors(g.ID, nil)
+	}
+	err := errNoSuccessor
+	for _, to := range successors {
+		n.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership")
+		err = g.handOver(ctx, to)
+		if leads, _ := g.Raft.Leader(); err == nil || !leads || ctx.Err() != nil {
+			break
+		}
+	}
+	return err
+}
+
+// Resign transfers the leadership of all groups to other voters, in parallel, and keeps it
+// from returning. The node stops reconciling, so Resign is only for a node that stops.
+func (n *Node) Resign(ctx context.Context) {
+	n.stopping.Store(true)
+	r := n.replicas.Load()
+	if r == nil {
+		return
+	}
+	n.askAll(ctx, n.reachable(), resignPollTime) // tells the peers, and refreshes their status
+	v := n.view()
+	var transfers sync.WaitGroup
+	defer transfers.Wait()
+	for i := range r.Groups {
+		g := &r.Groups[i]
+		if status := v.replica(v.self, g.ID); !status.GetLeads() || len(status.Voters) < 2 {
+			continue
+		}
+		transfers.Go(func() {
+			if err := n.transferAway(ctx, v, g, nil); err != nil {
+				n.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
+			}
+		})
+	}
 }
 
 // diskHealth ranks how suitable a node's disk is for the leader. Lower is better.
@@ -105,44 +177,15 @@ func (n *Node) low() bool  { return n.cfg.Low != nil && n.cfg.Low() }
 func (n *Node) slow() bool { return n.cfg.Slow != nil && n.cfg.Slow() }
 
 // diskHealth returns the health of this node's disk.
-func (n *Node) diskHealth() diskHealth { return diskHealthOf(n.low(), n.slow()) }
+func (n *Node) diskHealth() diskHealth { return healthOf(&Info{Low: n.low(), Slow: n.slow()}) }
 
-// diskHealth returns the disk health that the node has reported.
-func (i *Info) diskHealth() diskHealth { return diskHealthOf(i.Low, i.Slow) }
-
-func diskHealthOf(isLow, isSlow bool) diskHealth {
+// healthOf returns the disk health that a node has reported.
+func healthOf(i *Info) diskHealth {
 	switch {
-	case isLow:
+	case i.Low:
 		return low
-	case isSlow:
+	case i.Slow:
 		return slow
 	}
 	return healthy
-}
-
-// healthierVoter returns a voter with a healthier disk, or "". The cluster tolerates a
-// follower with a bad disk, but such a leader blocks or refuses every publish.
-func (n *Node) healthierVoter(g *Group, m *mark) string {
-	own := n.diskHealth()
-	if own == healthy || !n.drains(g) {
-		return ""
-	}
-	for _, successor := range n.successors(g, m) {
-		if i := n.fresh(successor); i != nil && i.diskHealth() < own {
-			return successor
-		}
-	}
-	return ""
-}
-
-// HandsBack reports whether the member with the given Raft ID would give up the placement
-// group's leadership on receiving it from this node: it is draining or leaving, or its
-// disk is less healthy. Call it only after Attach.
-func (n *Node) HandsBack(raftID string) bool {
-	i := n.fresh(raftID)
-	back := i != nil && i.diskHealth() > n.diskHealth()
-	n.replicas.Load().Catalog.State().Nodes(func(c *catalog.Node) {
-		back = back || c.Raft == raftID && (c.Draining || c.Leaving)
-	})
-	return back
 }

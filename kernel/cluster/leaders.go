@@ -24,8 +24,9 @@ type leader struct {
 // groupLeader holds both sources of a group's leader.
 type groupLeader struct{ local, reported leader }
 
+// current prefers the later term. A replica that is being added or was removed knows no leader.
 func (g groupLeader) current() leader {
-	if g.local.term >= g.reported.term {
+	if g.local.term > g.reported.term || g.local.term == g.reported.term && g.local.raft != "" {
 		return g.local
 	}
 	return g.reported
@@ -67,45 +68,35 @@ func (t *Leaders) notifyLocked() {
 // SetLocal records a leadership change of the local replica. The zero value means that there
 // is no local replica.
 func (t *Leaders) SetLocal(group uint32, l raftgroup.Leadership) {
-	t.update(group, func(g *groupLeader) { g.local = leader{l.LeaderID, l.Term} })
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setLocked(group, groupLeader{leader{l.LeaderID, l.Term}, t.groups[group].reported})
 }
 
-// report records whether a peer leads a group, given the peer's term.
-func (t *Leaders) report(group uint32, raftID string, term uint64, leads bool) {
-	t.update(group, func(g *groupLeader) {
-		switch r := &g.reported; {
-		case leads && term >= r.term:
-			*r = leader{raftID, term}
-		case !leads && r.raft == raftID && term >= r.term:
-			r.raft = ""
-		}
-	})
-}
-
-// forget discards the reports of a peer that is unreachable.
-func (t *Leaders) forget(raftID string) {
+// report records which groups a peer leads, given the status of all its replicas. groups is
+// nil for a peer that is unreachable.
+func (t *Leaders) report(raftID string, groups []*GroupInfo) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, g := range t.groups {
-		if g.reported.raft == raftID {
-			g.reported.raft = ""
-			t.groups[id] = g
-			t.notifyLocked()
+		if g.reported.raft == raftID && !slices.ContainsFunc(groups, func(i *GroupInfo) bool { return i.Group == id && i.Leads }) {
+			t.setLocked(id, groupLeader{g.local, leader{term: g.reported.term}})
+		}
+	}
+	for _, i := range groups {
+		if g := t.groups[i.Group]; i.Leads && i.Term >= g.reported.term {
+			t.setLocked(i.Group, groupLeader{g.local, leader{raftID, i.Term}})
 		}
 	}
 }
 
-func (t *Leaders) update(group uint32, change func(*groupLeader)) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	g := t.groups[group]
-	before := g.current()
-	change(&g)
+
+func (t *Leaders) setLocked(group uint32, g groupLeader) {
+	if g.current() != t.groups[group].current() {
+		t.notifyLocked()
+	}
 	if t.groups == nil {
 		t.groups = map[uint32]groupLeader{}
 	}
 	t.groups[group] = g
-	if g.current() != before {
-		t.notifyLocked()
-	}
 }

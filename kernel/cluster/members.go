@@ -19,13 +19,11 @@ type Member struct {
 	Address                 string            // cluster address
 	Listeners               map[string]string // client addresses, by listener name
 	Version                 string
-	Learner                 bool // not a voter in at least one group that this node replicates
 	Draining                bool
 	Self                    bool
 	Reachable               bool // within the last few seconds; always true for Self
 	Low                     bool // reports low disk space
 	Behind                  bool // a leader reports that it lags
-	Reported                bool // sent a status heartbeat within the last few seconds
 }
 
 // sortedListeners returns the listener addresses sorted by name.
@@ -38,51 +36,43 @@ func sortedListeners(of map[string]string) []catalog.Listener {
 }
 
 // Members returns the cluster members sorted by ID, or nil before Attach.
-func (n *Node) Members() []Member {
-	r := n.replicas.Load()
-	if r == nil {
+func (n *Node) Members() (out []Member) {
+	if n.replicas.Load() == nil {
 		return nil
 	}
-	self := n.Self()
-	votes := map[string]int{}
-	for i := range r.Groups {
-		for _, s := range r.Groups[i].Raft.Servers() {
-			if !s.Learner {
-				votes[s.ID]++
-			}
-		}
+	v := n.view()
+	for _, c := range v.nodes {
+		out = append(out, v.member(c))
 	}
-	var out []Member
-	r.Catalog.State().Nodes(func(c *catalog.Node) {
-		m := Member{Node: c.ID, Raft: c.Raft, Incarnation: c.Incarnation, Address: c.Address, Version: c.Version, Draining: c.Draining || c.Leaving,
-			Listeners: map[string]string{}, Learner: votes[c.Raft] < len(r.Groups), Self: c.Raft == self.Raft}
-		for _, f := range c.Listeners {
-			m.Listeners[f.Name] = f.Address
-		}
-		reported := n.fresh(c.Raft)
-		m.Reachable, m.Low = m.Self || reported != nil, reported != nil && reported.Low
-		if reported != nil {
-			m.Reported = true
-		}
-		m.Behind = n.behind(c.Raft)
-		out = append(out, m)
-	})
 	return out
+}
+
+func (v *view) member(c *catalog.Node) Member {
+	m := Member{Node: c.ID, Raft: c.Raft, Incarnation: c.Incarnation, Address: c.Address, Version: c.Version, Draining: c.Draining || c.Leaving,
+		Listeners: map[string]string{}, Self: c.Raft == v.self, Reachable: v.up(c.Raft), Low: v.infos[c.Raft].GetLow()}
+	for _, f := range c.Listeners {
+		m.Listeners[f.Name] = f.Address
+	}
+	for _, i := range v.infos {
+		m.Behind = m.Behind || slices.ContainsFunc(i.Groups, func(g *GroupInfo) bool { return slices.Contains(g.Behind, c.Raft) })
+	}
+	return m
 }
 
 // fresh returns a peer's status if it is younger than statusTTL, and nil otherwise.
 func (n *Node) fresh(raftID string) *Info {
-	return n.statusSince(raftID, time.Now().Add(-statusTTL))
-}
-
-// statusSince returns the status that a peer has reported since the given time. It returns
-// nil if there is none or the peer was refused.
-func (n *Node) statusSince(raftID string, since time.Time) *Info {
-	if a := n.peers.get(raftID); a.info != nil && a.refused == nil && !a.at.Before(since) {
+	if a := n.peers.get(raftID); a.reportedSince(time.Now().Add(-statusTTL)) {
 		return a.info
 	}
 	return nil
 }
+
+// reachable returns the other members that have sent a status recently. The rest send a
+// heartbeat when they return.
+func (n *Node) reachable() []peer {
+	return slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil })
+}
+
 
 func (n *Node) sharedSecret() []byte {
 	if s := n.secret.Load(); s != nil {
@@ -98,23 +88,25 @@ func (n *Node) heartbeatLoop() {
 	defer tick.Stop()
 	var work sync.WaitGroup
 	defer work.Wait()
-	var busy sync.Map // Raft IDs with a heartbeat in flight
-	for {
+	var rounds sync.Map // Raft ID to *atomic.Int32: exchanges requested and not finished
+	for begun := time.Now(); ; {
 		for _, p := range n.others() {
-			address, err := n.resolve(p.Raft)
-			if err != nil {
-				continue
+			entry, _ := rounds.LoadOrStore(p.Raft, new(atomic.Int32))
+			if due := entry.(*atomic.Int32); due.Add(1) == 1 {
+				work.Go(func() { // a request during an exchange causes one more, with a newer status
+					for k := int32(1); k > 0 && n.ctx.Err() == nil; k = due.Add(-k) {
+						n.heartbeat(p)
+					}
+				})
 			}
-			if _, asked := busy.LoadOrStore(p.Raft, true); asked {
-				continue
-			}
-			work.Go(func() {
-				defer busy.Delete(p.Raft)
-				n.heartbeat(p, address)
-			})
+		}
+		var soon <-chan time.Time
+		if !n.joinDone() && time.Since(begun) < joinHeartbeatTime {
+			soon = time.After(joinHeartbeatInterval)
 		}
 		select {
 		case <-tick.C:
+		case <-soon:
 		case <-n.heartbeatNow:
 		case <-n.ctx.Done():
 			return
@@ -131,8 +123,12 @@ func (n *Node) triggerHeartbeat() {
 }
 
 // heartbeat exchanges status with one member and handles the outcome.
-func (n *Node) heartbeat(p peer, address string) {
-	err := n.exchange(n.ctx, p.Raft, address)
+func (n *Node) heartbeat(p peer) {
+	address, err := n.resolve(p.Raft)
+	if err != nil {
+		return
+	}
+	err = n.exchange(n.ctx, p.Raft, address)
 	r, refused := errors.AsType[*Refusal](err)
 	if refused && r.From != "" && expelled(r) {
 		n.expel(r)
@@ -143,13 +139,14 @@ func (n *Node) heartbeat(p peer, address string) {
 		starting := refused && r.Code == transport.CodeStarting
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !starting {
 			n.peers.markUnreachable(p.Raft)
-			n.cfg.Leaders.forget(p.Raft)
+		}
+		if n.fresh(p.Raft) == nil {
+			n.cfg.Leaders.report(p.Raft, nil)
 		}
 		if !starting {
 			n.logReachability(p, address, err)
 		}
 	}
-	n.wakeReconciler()
 }
 
 // logReachability logs when a peer becomes unreachable or reachable again.
@@ -190,17 +187,20 @@ func (n *Node) others() []peer {
 	return out
 }
 
-// answerHeartbeat handles the Heartbeat RPC.
-func (n *Node) answerHeartbeat(_ context.Context, from Identity, req *heartbeatRequest) (*heartbeatReply, error) {
-	err := n.checkMembership(from) // the peer may have been removed since its hello
-	if err == nil {
-		err = n.recordInfo(from, req.Info)
+// Heartbeat implements clusterpb.NodeServer.
+func (s service) Heartbeat(ctx context.Context, info *Info) (*clusterpb.HeartbeatReply, error) {
+	from, err := s.clusterCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err = s.checkMembership(from); err == nil { // the peer may have been removed since its hello
+		err = s.recordInfo(from, info)
 	}
 	if err != nil {
-		return &heartbeatReply{Refused: asRefusal(err)}, nil
+		return &clusterpb.HeartbeatReply{Refused: encodeRefusal(err)}, nil
 	}
-	n.peers.note(from.Raft, func(one *peerStatus) { one.asked = time.Now() })
-	return &heartbeatReply{Info: n.info()}, nil
+	s.peers.note(from.Raft, func(one *peerStatus) { one.asked = time.Now() })
+	return &clusterpb.HeartbeatReply{Info: s.info()}, nil
 }
 
 // wakeReconciler triggers a reconciliation.

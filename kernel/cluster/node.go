@@ -48,6 +48,14 @@ type Node struct {
 	sends        sync.WaitGroup
 	stall        time.Duration // segmentStall
 
+	replicasMu sync.Mutex // serializes changes of replicas
+	planning sync.Mutex // serializes changes of the catalog's data groups
+	placed atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
+	joined atomic.Bool // this process was admitted by Join
+	stopping atomic.Bool // see Resign
+	infoMu sync.Mutex // keeps statuses in sequence
+	sequence uint64
+
 	replacing   sync.Mutex    // serializes the replacement of former members
 	lastLogTime sync.Map      // time of the last logged problem, by Raft ID
 	asked       atomic.Uint32 // rotates the first peer asked for a segment
@@ -125,7 +133,8 @@ func (n *Node) Self() Identity { return *n.self.Load() }
 func (n *Node) Transport(group uint32) (raft.Transport, error) { return n.mux.Group(group) }
 
 // Attach registers the Raft groups and starts heartbeats and reconciliation. Only the
-// first call has an effect. The groups must stay open until Close returns.
+// first call has an effect. From then on the Node opens and deletes replicas as
+// the catalog assigns them.
 func (n *Node) Attach(r Replicas) {
 	n.attach.Do(func() {
 		n.replicas.Store(&r)
@@ -163,13 +172,19 @@ func (n *Node) dial(ctx context.Context, address string) (net.Conn, error) {
 	return n.keys.client(ctx, c)
 }
 
-// Close closes all connections and waits for the Node's goroutines. Close the Raft groups
-// first, because they lose their transports.
+// Detach stops heartbeats and reconciliation and waits for them. Afterwards the Node no
+// longer opens or closes replicas.
+func (n *Node) Detach() {
+	n.cancel()
+	n.work.Wait()
+}
+
+// Close closes all connections and waits for the Node's goroutines. Call Detach and close
+// the Raft groups first, because they lose their transports.
 func (n *Node) Close() error {
 	err := ErrClosed
 	n.closed.Do(func() {
-		n.cancel()
-		n.work.Wait()
+		n.Detach()
 		n.links.close()
 		n.rpc.close()
 		n.brokers.close()

@@ -1,175 +1,60 @@
 package cluster
 
-import (
-	"cmp"
-	"context"
-	"errors"
-	"slices"
-	"time"
-
-	"github.com/trivium-mq/trivium/metasvc"
-	"github.com/trivium-mq/trivium/metasvc/beat"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-)
-
 const (
-	// observeEvery is the polling interval for leader changes.
-	observeEvery = 100 * time.Millisecond
 	// reconcileEvery is the interval between reconciliations, unless one is triggered.
 	reconcileEvery = 200 * time.Millisecond
-	// changeTime is the timeout of one membership change.
+	// changeTime is the timeout of one step.
 	changeTime = 10 * time.Second
-	// changePause is the delay after a failed change.
+	// changePause is the delay after a failed step.
 	changePause = time.Second
 	// logInterval is the minimum interval between repeats of a log message.
 	logInterval = time.Minute
 	// markEvery is the interval between the commit marks that a learner must reach.
 	markEvery = 500 * time.Millisecond
 
-	// maxVoters is the number of voters in a group. The catalog has maxCatalogVoters once
-	// the cluster is that large.
-	maxVoters        = 3
+	// The catalog has catalogVoters voters, or maxCatalogVoters once the cluster is that large.
+	catalogVoters    = 3
 	maxCatalogVoters = 5
 )
 
-// leaderOf returns this node's view of a group's leader, or the zero value if the leader
-// is changing.
-func leaderOf(g *Group) leader {
-	_, id := g.Raft.Leader()
-	l := leader{id, g.Raft.Term()}
-	if _, again := g.Raft.Leader(); again != id {
-		return leader{}
-	}
-	return l
-}
+// step is a change that may block.
+type step func(ctx context.Context) error
 
-// observe tracks leaders and peer watermarks, updates the peer cache and detects this
-// node's removal. It runs until Close.
-func (n *Node) observe() {
-	tick := beat.NewTicker(observeEvery)
-	defer tick.Stop()
-	seen := map[uint32]leader{}
-	watermarks := watermarkStore{node: n, at: time.Now()}
-	defer watermarks.write(true)
-	for {
-		r, self := n.replicas.Load(), n.Self()
-		for i := range r.Groups {
-			id := r.Groups[i].ID
-			l := leaderOf(&r.Groups[i])
-			if l.raft != "" && l.raft != self.Raft && l == seen[id] { // seen twice, so the term is this leader's and not a later one
-				n.rollback.led(id, l.raft, l.term)
-			}
-			if l != seen[id] {
-				n.triggerHeartbeat()
-			}
-			seen[id] = l
-		}
-		n.observeSelf(self)
-		n.observeJoin(r, self)
-		n.rollback.advanceFloors(r)
-		watermarks.write(false)
-		if n.keys != nil {
-			n.keys.warn(time.Now())
-		}
-		peers, lone := n.others(), n.lone(r, self)
-		if lone {
-			peers = nil // the cached peers have been removed
-		}
-		if lone || len(peers) > 0 {
-			if err := n.peerCache.set(self.Cluster, peers); err != nil {
-				n.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
-	}
-}
-
-// lone reports whether this node is the only member. It checks the Raft configurations
-// too, because a stale catalog may list only this node.
-func (n *Node) lone(r *Replicas, self Identity) bool {
-	known, others := false, false
-	r.Catalog.State().Nodes(func(m *catalog.Node) {
-		known = known || m.Raft == self.Raft
-		others = others || m.Raft != self.Raft
-	})
-	for i := range r.Groups {
-		if s := r.Groups[i].Raft.Servers(); len(s) != 1 || s[0].ID != self.Raft {
-			return false
-		}
-	}
-	return known && !others
-}
-
-// observeSelf checks that this node is still a member. It leaves the incarnation for peers
-// to check, because a single node may have a new node file.
-func (n *Node) observeSelf(self Identity) {
-	s := n.replicas.Load().Catalog.State()
-	if m, ok := s.Node(self.Node); s.Removed(self.Raft) || ok && m.Raft != self.Raft {
-		if err := n.checkMembership(self); err != nil {
-			n.expel(asRefusal(err))
-		}
-	}
-}
-
-// reconcile brings the groups that this node leads in line with the catalog, one change at
-// a time. It runs until Close.
-func (n *Node) reconcile() {
-	tick := beat.NewTicker(reconcileEvery)
-	defer tick.Stop()
-	led := map[uint32]*leadership{}
-	logged := map[uint32]lastLogged{}
-	for {
-		pause := false
-		r := n.replicas.Load()
-		for i := range r.Groups {
-			g := &r.Groups[i]
-			if leads, _ := g.Raft.Leader(); !leads || n.Refused() != nil {
-				delete(led, g.ID)
-				continue
-			}
-			if led[g.ID] == nil {
-				led[g.ID] = &leadership{}
-			}
-			led[g.ID].mark.note(g.Raft.CommitIndex())
-			if err := n.reconcileGroup(g, led[g.ID]); err != nil && n.ctx.Err() == nil {
-				if c := logged[g.ID]; c.text != err.Error() || time.Since(c.at) > logInterval {
-					logged[g.ID] = lastLogged{err.Error(), time.Now()}
-					n.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to reconcile cluster membership; retrying")
-				}
-				pause = true
-			}
-		}
-		if pause {
-			select {
-			case <-time.After(changePause):
-			case <-n.ctx.Done():
-				return
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-n.wake:
-		case <-n.ctx.Done():
-			return
-		}
-	}
-}
-
-// leadership is the reconciler's state for a group that this node leads.
-type leadership struct {
-	mark              mark
-	transferCandidate transferCandidate
+// task runs one step at a time, so that a slow group does not delay the others.
+type task struct {
+	busy   atomic.Bool
+	logged lastLogged // owned by the running step
 }
 
 // lastLogged de-duplicates a repeated log message.
 type lastLogged struct {
 	text string
 	at   time.Time
+}
+
+// due reports whether err should be logged now.
+func (l *lastLogged) due(err error) bool {
+	if l.text == err.Error() && time.Since(l.at) <= logInterval {
+		return false
+	}
+	*l = lastLogged{err.Error(), time.Now()}
+	return true
+}
+
+// groupTasks is the reconciler's state for one group.
+type groupTasks struct {
+	task
+	leadership leadership
+}
+
+// leadership is the reconciler's state for a group in the last term that this node led.
+type leadership struct {
+	term      uint64
+	since     time.Time
+	mark      mark
+	better    transferCandidate // a voter with better connectivity
+	preferred transferCandidate
+	returned  handBack // kept across terms
 }
 
 // mark is a recent commit index. A replica that has reached it lags by no more than the
@@ -180,243 +65,201 @@ type mark struct {
 }
 
 func (m *mark) note(commit uint64) {
-	if now := time.Now(); now.Sub(m.nextAt) >= markEvery {
-		m.at, m.index = m.nextAt, m.newest
-		m.nextAt, m.newest = now, commit
+	switch now := time.Now(); {
+	case m.at.IsZero():
+		*m = mark{now, now, commit, commit}
+	case now.Sub(m.nextAt) >= markEvery:
+		*m = mark{m.nextAt, now, m.newest, commit}
 	}
 }
 
-// reconcileGroup makes the next pending change to a group that this node leads.
-func (n *Node) reconcileGroup(g *Group, l *leadership) error {
-	m := &l.mark
-	ctx, cancel := context.WithTimeout(n.ctx, changeTime)
-	defer cancel()
-	if g.ID == metasvc.CatalogGroup {
-		if err := n.reconcileCatalog(ctx); err != nil {
-			return err
+// reconcile brings this node's replicas and the groups that it leads in line with the
+// catalog. It runs until Close.
+func (n *Node) reconcile() {
+	tick := beat.NewTicker(reconcileEvery)
+	defer tick.Stop()
+	var records task // the catalog leader's node and data group records
+	groups := map[uint32]*groupTasks{}
+	for {
+		if n.Refused() == nil && !n.stopping.Load() {
+			n.reconcileOnce(&records, groups)
+		}
+		select {
+		case <-tick.C:
+		case <-n.wake:
+		case <-n.ctx.Done():
+			return
 		}
 	}
-	state := n.replicas.Load().Catalog.State()
-	leaving := leavers(state)
-	w := wanted{self: n.Self().Raft, maxVoters: maxVoters, removed: func(raftID string) bool { return leaving[raftID] || state.Removed(raftID) }}
-	state.Nodes(func(c *catalog.Node) {
-		if !c.Leaving {
-			w.nodes = append(w.nodes, c)
+}
+
+// reconcileOnce starts the next step of each idle task.
+func (n *Node) reconcileOnce(records *task, groups map[uint32]*groupTasks) {
+	idle := map[uint32]bool{} // read before the view, which must include the effects of finished steps
+	for id, t := range groups {
+		idle[id] = !t.busy.Load()
+	}
+	recordsIdle := !records.busy.Load()
+	v := n.view()
+	n.observeJoin(v)
+	run := func(id uint32, d *catalog.DataGroup) {
+		if groups[id] == nil {
+			groups[id], idle[id] = &groupTasks{}, true
 		}
+		if !idle[id] {
+			return
+		}
+		t, next := groups[id], step(nil)
+		if d != nil {
+			next = n.replicaStep(v, d)
+		}
+		if status := v.replica(v.self, id); next == nil && status.GetLeads() {
+			next = n.leaderStep(v, status, d, &t.leadership)
+		}
+		n.start(&t.task, id, next)
+	}
+	run(metasvc.CatalogGroup, nil)
+	v.state.DataGroups(func(d *catalog.DataGroup) { run(d.ID, d) })
+	switch {
+	case !v.replica(v.self, metasvc.CatalogGroup).Leads:
+		n.placed.Store(nil)
+	case recordsIdle && idle[metasvc.CatalogGroup]:
+		next := n.recordsStep(v)
+		if next == nil {
+			next = n.planStep(v, groups[metasvc.CatalogGroup].leadership.since)
+		}
+		n.start(records, metasvc.CatalogGroup, next)
+	}
+}
+
+// start runs a step, which may be nil, in the background.
+func (n *Node) start(t *task, group uint32, do step) {
+	if do == nil {
+		return
+	}
+	t.busy.Store(true)
+	n.work.Go(func() {
+		ctx, cancel := context.WithTimeout(n.ctx, changeTime)
+		defer cancel()
+		if err := do(ctx); err != nil && n.ctx.Err() == nil {
+			if t.logged.due(err) {
+				n.log.Warn().Err(err).Uint32("group", group).Msg("failed to reconcile cluster membership; retrying")
+			}
+			pause(n.ctx, changePause)
+		}
+		t.busy.Store(false)
+		n.triggerHeartbeat()
+		n.wakeReconciler()
 	})
-	w.ready = func(raftID string) bool { return n.caughtUp(raftID, g.ID, m) }
-	if g.ID != metasvc.CatalogGroup { // a node that may lead all groups must be a catalog voter first
-		w.ready = func(raftID string) bool { return n.votesInCatalog(raftID) && n.caughtUp(raftID, g.ID, m) }
-	} else if len(w.nodes) >= maxCatalogVoters {
-		w.maxVoters = maxCatalogVoters
-	}
-	c := w.next(g.Raft.Servers())
-	if c.act != nothing {
-		return n.perform(ctx, g, c, m)
-	}
-	if self, ok := state.Node(n.Self().Node); ok && self.Draining && n.drains(g) {
-		return n.transferAway(ctx, g, m)
-	}
-	if successor := n.healthierVoter(g, m); successor != "" {
-		n.log.Warn().Uint32("group", g.ID).Str("to", successor).Stringer("disk", n.diskHealth()).Msg("transferring leadership because the disk is low or slow")
-		return g.handOver(ctx, successor)
-	}
-	return n.transferForReach(ctx, g, &l.transferCandidate)
 }
 
-// leavers returns the Raft IDs of the nodes being removed.
-func leavers(state *catalog.State) map[string]bool {
-	out := map[string]bool{}
-	state.Nodes(func(c *catalog.Node) {
-		if c.Leaving {
-			out[c.Raft] = true
+// pause waits for d. It returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// leaderStep returns the next change to a group that this node leads, or nil. d is nil for
+// the catalog.
+func (n *Node) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *leadership) step {
+	g := n.replicas.Load().group(status.Group)
+	if l.term != status.Term {
+		*l = leadership{term: status.Term, since: time.Now(), returned: l.returned}
+	}
+	l.mark.note(status.Commit)
+	if g == nil || v.node(v.self) == nil || d != nil && len(d.Replicas) == 0 {
+		return nil // the catalog does not describe this node or group yet
+	}
+	c, m := n.wanted(v, g.ID, d, l).next(g.Raft.Servers()), l.mark
+	if c.act == nothing {
+		return n.transferStep(v, g, l)
+	}
+	l.mark = mark{} // a learner must reach an index after its addition
+	return func(ctx context.Context) error {
+		log := n.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
+		switch c.act {
+		case stepDown:
+			return n.transferAway(ctx, v, g, &m)
+		case remove:
+			log.Msg("removing node from Raft group")
+			return g.Raft.RemoveServer(ctx, c.server.ID)
+		case demote:
+			log.Msg("making an unreachable voter a learner")
+			return g.Raft.DemoteServer(ctx, c.server.ID)
 		}
-	})
-	return out
-}
-
-// votesInCatalog reports whether a node is a voter in the local catalog configuration.
-func (n *Node) votesInCatalog(raftID string) bool {
-	for _, s := range n.replicas.Load().group(metasvc.CatalogGroup).Raft.Servers() {
-		if s.ID == raftID {
-			return !s.Learner
-		}
-	}
-	return false
-}
-
-// perform applies a membership change.
-func (n *Node) perform(ctx context.Context, g *Group, c change, m *mark) error {
-	log := n.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
-	switch c.act {
-	case stepDown:
-		return n.transferAway(ctx, g, m)
-	case remove:
-		log.Msg("removing node from Raft group")
-		return g.Raft.RemoveServer(ctx, c.server.ID)
-	default:
 		log.Str("address", c.server.Address).Bool("learner", c.server.Learner).Msg("adding or updating node in Raft group")
 		return g.Raft.AddServer(ctx, c.server)
 	}
 }
 
-// reconcileCatalog updates the catalog's node records from the status heartbeats.
-func (n *Node) reconcileCatalog(ctx context.Context) error {
-	r := n.replicas.Load()
-	state, self := r.Catalog.State(), n.Self()
-	var ops []catalog.Op
-	put := func(i Info) {
-		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: i.Listeners, Version: i.Version}
-		old, ok := state.Node(i.Node)
-		if ok {
-			now.Draining, now.Leaving = old.Draining, old.Leaving
+// wanted returns the desired membership of a group.
+func (n *Node) wanted(v *view, group uint32, d *catalog.DataGroup, l *leadership) *wanted {
+	w := &wanted{
+		self:  v.self,
+		up:    func(id string) bool { return v.replica(id, group) != nil },
+		ready: func(id string) bool { return v.caughtUp(id, group, &l.mark) },
+		lost:  func(id string) bool { return d == nil && n.lost(id, l.since) },
+		gone: func(id string) bool {
+			c := v.node(id)
+			return d == nil || v.state.Removed(id) || c != nil && c.Leaving && !v.up(id)
+		},
+	}
+	for _, c := range v.nodes {
+		// A leaving node needs the catalog until it has handed over its replicas.
+		if d == nil && (!c.Leaving || v.up(c.Raft) && v.inDataGroups(c.Raft)) || d != nil && slices.Contains(d.Replicas, c.Raft) {
+			w.members = append(w.members, raftgroup.Server{ID: c.Raft, Address: c.Address})
 		}
-		if !ok && i.Raft == self.Raft && !state.Removed(i.Raft) || ok && old.Raft == i.Raft && !equal(*old, now) {
+	}
+	switch {
+	case d != nil:
+		w.maxVoters = len(d.Replicas)
+	case len(w.members) >= maxCatalogVoters:
+		w.maxVoters = maxCatalogVoters
+	default:
+		w.maxVoters = catalogVoters
+	}
+	return w
+}
+
+// caughtUp reports whether a replica has the log up to the mark and every segment. With a nil
+// mark only the segments are checked.
+func (v *view) caughtUp(raftID string, group uint32, m *mark) bool {
+	g := v.replica(raftID, group)
+	return g.GetFullyReplicated() && (m == nil || g.Last >= m.index && !v.at[raftID].Before(m.at))
+}
+
+// recordsStep returns the step that updates the catalog's node records from the status
+// heartbeats, or nil.
+func (n *Node) recordsStep(v *view) step {
+	var ops []catalog.Op
+	for _, i := range v.infos {
+		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: sortedListeners(i.Listeners), Version: i.Version}
+		old, ok := v.state.Node(i.Node)
+		if !ok && i.Raft == v.self && !v.state.Removed(i.Raft) || ok && old.Raft == i.Raft && !sameRecord(old, &now) {
 			ops = append(ops, catalog.PutNode{Node: now})
 		}
 	}
-	put(n.info())
-	for _, p := range n.others() {
-		if i := n.fresh(p.Raft); i != nil {
-			put(*i)
-		}
-	}
-	state.Nodes(func(c *catalog.Node) {
-		if c.Leaving && !n.inGroups(c.Raft) { // mark it removed only now: it stops on seeing the mark, and the groups needed it until here
+	members := v.replica(v.self, metasvc.CatalogGroup)
+	for _, c := range v.nodes {
+		// Mark it removed only now: it stops on seeing the mark, and the groups needed it until here.
+		if c.Leaving && members.Committed && !isMember(members, c.Raft) && !v.inDataGroups(c.Raft) {
 			ops = append(ops, catalog.DropNode{ID: c.ID})
 		}
-	})
+	}
 	if len(ops) == 0 {
 		return nil
 	}
-	_, err := r.Catalog.Do(ctx, ops...)
-	return err
+	return func(ctx context.Context) error {
+		_, err := n.replicas.Load().Catalog.Do(ctx, ops...)
+		return err
+	}
 }
 
-func equal(a, b catalog.Node) bool {
-	return a.Raft == b.Raft && a.Incarnation == b.Incarnation && a.Address == b.Address && a.Version == b.Version &&
-		a.Draining == b.Draining && a.Leaving == b.Leaving && slices.Equal(a.Listeners, b.Listeners)
-}
-
-// caughtUp reports whether a replica has committed up to the mark and has every segment.
-// With a nil mark only the segments are checked.
-func (n *Node) caughtUp(raftID string, group uint32, m *mark) bool {
-	i := n.fresh(raftID)
-	if i == nil || m != nil && (m.at.IsZero() || n.peers.get(raftID).at.Before(m.at)) {
-		return false
-	}
-	for _, g := range i.Groups {
-		if g.Group == group {
-			return g.FullyReplicated && (m == nil || g.Commit >= m.index) // Applied does not count Raft's own entries
-		}
-	}
-	return false
-}
-
-// drains reports whether a draining node transfers this group itself. The catalog's
-// leadership follows that of the placement group.
-func (n *Node) drains(g *Group) bool {
-	return g.ID != metasvc.CatalogGroup || len(n.replicas.Load().Groups) == 1
-}
-
-// transferAway transfers leadership to the best other voter.
-func (n *Node) transferAway(ctx context.Context, g *Group, m *mark) error {
-	successors := n.successors(g, m)
-	if len(successors) == 0 { // under load no voter may appear caught up; Raft then waits for one or fails
-		successors = n.successors(g, nil)
-	}
-	if len(successors) == 0 {
-		return errors.New("no other voter can take over leadership")
-	}
-	n.log.Info().Uint32("group", g.ID).Str("to", successors[0]).Msg("transferring leadership")
-	return g.handOver(ctx, successors[0])
-}
-
-// successors returns the voters that can take over a group, ordered by disk health and
-// then by longest log.
-func (n *Node) successors(g *Group, m *mark) []string {
-	state := n.replicas.Load().Catalog.State()
-	draining := map[string]bool{}
-	state.Nodes(func(c *catalog.Node) { draining[c.Raft] = c.Draining || c.Leaving })
-	last, disk := map[string]uint64{}, map[string]diskHealth{}
-	var out []string
-	for _, s := range g.Raft.Servers() {
-		reported := n.fresh(s.ID) // read once: the status may expire at any moment
-		if reported == nil || s.ID == n.Self().Raft || s.Learner || draining[s.ID] || state.Removed(s.ID) || !n.caughtUp(s.ID, g.ID, m) {
-			continue
-		}
-		out, disk[s.ID] = append(out, s.ID), reported.diskHealth()
-		for _, i := range reported.Groups {
-			if i.Group == g.ID {
-				last[s.ID] = i.Last
-			}
-		}
-	}
-	slices.SortStableFunc(out, func(a, b string) int { return cmp.Or(cmp.Compare(disk[a], disk[b]), cmp.Compare(last[b], last[a])) })
-	return out
-}
-
-// action is a kind of membership change.
-type action int
-
-const (
-	nothing action = iota
-	remove
-	put      // add, change the address, or promote
-	stepDown // the leader is being removed and must transfer leadership first
-)
-
-type change struct {
-	act    action
-	server raftgroup.Server
-}
-
-// wanted is the desired membership of a group.
-type wanted struct {
-	self      string // Raft ID of the leader
-	nodes     []*catalog.Node
-	removed   func(raftID string) bool
-	ready     func(raftID string) bool // caught up and fully replicated
-	maxVoters int
-}
-
-// next returns the next change. It never removes the last voter and promotes only ready
-// learners.
-func (w *wanted) next(have []raftgroup.Server) change {
-	voters, known := 0, map[string]raftgroup.Server{}
-	for _, s := range have {
-		known[s.ID] = s
-		if !s.Learner {
-			voters++
-		}
-	}
-	for _, s := range have {
-		if !w.removed(s.ID) || !s.Learner && voters == 1 {
-			continue
-		}
-		if s.ID == w.self {
-			return change{stepDown, s}
-		}
-		return change{remove, s}
-	}
-	if len(w.nodes) > 1 { // a single node does not log address changes
-		for _, c := range w.nodes {
-			if s, ok := known[c.Raft]; ok && s.Address != c.Address {
-				s.Address = c.Address
-				return change{put, s}
-			}
-		}
-	}
-	for _, c := range w.nodes {
-		if _, ok := known[c.Raft]; !ok {
-			return change{put, raftgroup.Server{ID: c.Raft, Address: c.Address, Learner: true}}
-		}
-	}
-	for _, c := range w.nodes {
-		if s := known[c.Raft]; voters < w.maxVoters && s.Learner && w.ready(c.Raft) {
-			s.Learner = false
-			return change{put, s}
-		}
-	}
-	return change{}
+// sameRecord compares the fields that a node reports about itself.
+func sameRecord(a, b *catalog.Node) bool {
+	return a.Incarnation == b.Incarnation && a.Address == b.Address && a.Version == b.Version && slices.Equal(a.Listeners, b.Listeners)
 }

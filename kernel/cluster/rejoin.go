@@ -17,16 +17,11 @@ type Former struct {
 	Cluster     string `json:"cluster"`
 }
 
-// enterRequest is a joinRequest with the node's former identity, if it has one.
-type enterRequest struct {
-	joinRequest
-	Former *Former `json:",omitempty"`
-}
 
 // replace removes a rejoining node's former identity through an ordinary membership
 // change, which needs a quorum of the remaining members. It returns nil if there is
 // nothing to remove. It does not decide whether the node may join.
-func (n *Node) replace(ctx context.Context, from Identity, f Former) error {
+func (n *Node) replace(ctx context.Context, from Identity, f *clusterpb.Former) error {
 	if self := n.Self(); f.Cluster != self.Cluster {
 		return errClusterMismatch(self, Identity{Node: from.Node, Cluster: f.Cluster})
 	}
@@ -44,7 +39,7 @@ func (n *Node) replace(ctx context.Context, from Identity, f Former) error {
 	}
 	n.log.Warn().Str("node", from.Node).Str("was", m.Raft).Str("is", from.Raft).
 		Msg("node reported data corruption; removing it so that it can rejoin as a new member")
-	if err := n.remove(ctx, operateRequest{Op: opRemove, Node: from.Node}); err != nil {
+	if err := n.remove(ctx, &clusterpb.Operation{Node: []byte(from.Node)}); err != nil {
 		return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("cannot yet remove node %s to let it rejoin after data corruption: %v", from.Node, err)}
 	}
 	return nil

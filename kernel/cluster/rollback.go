@@ -77,23 +77,23 @@ func (p *watermark) committed(g *raftgroup.Group) uint64 {
 	return max(p.floor, g.CommittedIn(p.in, p.index), g.CommittedIn(p.led, math.MaxUint64))
 }
 
-// check returns a refusal if a peer's logs are behind its watermarks.
-func (w *rollbackDetector) check(raftID string, groups []GroupInfo) *Refusal {
-	replicas := w.node.replicas.Load()
-	for _, g := range groups {
+// check returns a refusal if a peer's logs are behind its watermarks. A replica that the peer
+// has deleted with its leader's consent counts as having reached the index of that consent.
+func (w *rollbackDetector) check(info *Info) *Refusal {
+	for _, mine := range w.node.replicas.Load().Groups {
 		w.mu.Lock()
-		p := w.of[watermarkKey{g.Group, raftID}]
+		p := w.of[watermarkKey{mine.ID, info.Raft}]
 		w.mu.Unlock()
-		mine := replicas.group(g.Group)
-		if mine == nil || p == (watermark{}) {
-			continue
+		var term, last uint64
+		for _, g := range slices.Concat(info.Groups, info.Dropped) {
+			if g.Group == mine.ID {
+				term, last = g.Term, max(g.Last, g.Floor)
+			}
 		}
-		last := max(g.Last, g.Applied)
-		want := p.committed(mine.Raft)
-		if g.Term < p.term || last < want {
+		if want := p.committed(mine.Raft); term < p.term || last < want {
 			return &Refusal{Code: transport.CodeRolledBack, Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
 				"(group %d: term %d, last index %d; previously term %d, index %d): it was rolled back. Remove the node and let it join with an empty directory",
-				raftID, w.node.Self().Node, g.Group, g.Term, last, max(p.term, p.led), want)}
+				info.Raft, w.node.Self().Node, mine.ID, term, last, max(p.term, p.led), want)}
 		}
 	}
 	return nil
@@ -107,6 +107,7 @@ const maxLag = 1000
 // current term.
 func (p *watermark) near(term, last uint64) bool { return p.in == term && p.index+maxLag >= last }
 
+
 // behind lists the lagging members of a group that this node leads.
 func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []string) {
 	term, last, self := g.Term(), g.LastIndex(), w.node.Self().Raft
@@ -119,31 +120,6 @@ func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []stri
 		}
 	}
 	return list
-}
-
-// behind reports whether the leader of any group considers a member to be lagging.
-func (n *Node) behind(raftID string) bool {
-	r := n.replicas.Load()
-	for i := range r.Groups {
-		g := &r.Groups[i]
-		leads, leader := g.Raft.Leader()
-		if leads {
-			if slices.Contains(n.rollback.behind(g.ID, g.Raft), raftID) {
-				return true
-			}
-			continue
-		}
-		info := n.fresh(leader)
-		if info == nil {
-			continue
-		}
-		for _, reported := range info.Groups {
-			if reported.Group == g.ID && slices.Contains(reported.Behind, raftID) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 const (

@@ -19,70 +19,24 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// The gRPC service between nodes. Messages are JSON, and unknown fields are ignored.
-const (
-	serviceName     = "trivium.cluster.v1.Node"
-	methodHeartbeat = "/" + serviceName + "/Heartbeat"
-	methodJoin      = "/" + serviceName + "/Join"
-	methodOperate   = "/" + serviceName + "/Operate"
-	methodSegment   = "/" + serviceName + "/Segment"
-)
-
 const (
 	maxMessage = 1 << 20 // bytes
 	maxStreams = 64      // concurrent calls per connection
 	// keepaliveTime is the idle time after which the dialing side sends a ping. The
 	// accepting side times out within the same period, which releases the resources held
-	// by a dead node's clients.
+	// for a dead node.
 	keepaliveTime = 10 * time.Second
 )
 
-type heartbeatRequest struct{ Info Info }
 
-type heartbeatReply struct {
-	Info    Info
-	Refused *Refusal
-}
 
-type joinRequest struct {
-	Listeners []catalog.Listener
-	Version   string
-}
 
-type joinReply struct {
-	JoinResponse *JoinResponse
-	Leader       string // address to redirect to
-	Refused      *Refusal
-}
 
-type segmentRequest struct {
-	Group uint32
-	ID    uint64
-	From  int64 // byte offset
-}
 
-// chunk is a message of raw bytes instead of JSON.
-type chunk struct{ b []byte }
 
-// codec encodes RPC messages.
-type codec struct{}
 
-func (codec) Name() string { return "trivium" }
 
-func (codec) Marshal(v any) ([]byte, error) {
-	if c, ok := v.(*chunk); ok {
-		return c.b, nil
-	}
-	return json.Marshal(v)
-}
 
-func (codec) Unmarshal(data []byte, v any) error {
-	if c, ok := v.(*chunk); ok {
-		c.b = append(c.b[:0], data...)
-		return nil
-	}
-	return json.Unmarshal(data, v)
-}
 
 // handshakeCredentials exposes the identity from a connection's hello to gRPC.
 type handshakeCredentials struct{}
@@ -125,28 +79,23 @@ type rpcServer struct {
 	done chan struct{}
 }
 
+// service implements clusterpb.NodeServer.
+type service struct{ *Node }
+
 func serveRPC(n *Node, l net.Listener) *rpcServer {
-	return serveGRPC(l, maxMessage, &grpc.ServiceDesc{
-		ServiceName: serviceName,
-		HandlerType: (*any)(nil),
-		Methods: []grpc.MethodDesc{
-			method(n, "Heartbeat", n.answerHeartbeat), method(n, "Join", n.answerJoin), method(n, "Operate", n.answerOperate),
-			method(n, "Barrier", n.answerBarrier),
-		},
-		Streams: []grpc.StreamDesc{{StreamName: "Segment", ServerStreams: true, Handler: func(_ any, s grpc.ServerStream) error { return n.answerSegment(s) }}},
-	}, grpc.ForceServerCodec(codec{}), grpc.MaxConcurrentStreams(maxStreams))
+	return serveGRPC(l, maxMessage, service{n}, grpc.MaxConcurrentStreams(maxStreams))
 }
 
-// serveGRPC serves a service on a listener, with messages of at most limit bytes.
-func serveGRPC(l net.Listener, limit int, service *grpc.ServiceDesc, more ...grpc.ServerOption) *rpcServer {
+// serveGRPC serves node, which may be nil, on a listener, with messages of at most limit bytes.
+func serveGRPC(l net.Listener, limit int, node clusterpb.NodeServer, more ...grpc.ServerOption) *rpcServer {
 	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append(more,
 		grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
 		grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: keepaliveTime / 2}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
 	)...)}
-	if service != nil {
-		s.grpc.RegisterService(service, nil)
+	if node != nil {
+		clusterpb.RegisterNodeServer(s.grpc, node)
 	}
 	go func() {
 		defer close(s.done)
@@ -155,22 +104,32 @@ func serveGRPC(l net.Listener, limit int, service *grpc.ServiceDesc, more ...grp
 	return s
 }
 
-// method describes a unary RPC. Callers outside this cluster may only call Join.
-func method[Req, Resp any](n *Node, name string, do func(context.Context, Identity, *Req) (*Resp, error)) grpc.MethodDesc {
-	return grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-		req := new(Req)
-		if err := decode(req); err != nil {
-			return nil, err
-		}
-		from, err := callerOf(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if cluster := n.Self().Cluster; (cluster == "" || from.Cluster != cluster) && name != "Join" {
-			return nil, errors.New("cluster: caller is not in this cluster")
-		}
-		return do(ctx, from, req)
-	}}
+// clusterCaller is like callerOf, but refuses a caller that names another cluster or none.
+func (n *Node) clusterCaller(ctx context.Context) (Identity, error) {
+	from, err := callerOf(ctx)
+	if cluster := n.Self().Cluster; err == nil && (cluster == "" || from.Cluster != cluster) {
+		err = errors.New("cluster: caller is not in this cluster")
+	}
+	return from, err
+}
+
+// memberCaller is like clusterCaller, but also refuses a caller that the local catalog does
+// not list.
+func (n *Node) memberCaller(ctx context.Context) (Identity, error) {
+	from, err := n.clusterCaller(ctx)
+	if err == nil && !n.knows(from) {
+		err = errNotMember(from)
+	}
+	return from, err
+}
+
+func encodeRefusal(err error) *clusterpb.Refusal {
+	r := asRefusal(err)
+	return &clusterpb.Refusal{Code: uint32(r.Code), Reason: []byte(r.Reason)}
+}
+
+func decodeRefusal(r *clusterpb.Refusal, from string) *Refusal {
+	return &Refusal{Code: transport.Code(r.Code), Reason: string(r.Reason), From: from}
 }
 
 func (s *rpcServer) close() {
@@ -202,21 +161,22 @@ func newLinks(n *Node, k transport.Kind, open func(net.Conn) (*grpc.ClientConn, 
 // call invokes a method on the node with the given Raft ID, or on any node at the address
 // if raftID is empty. It returns the responder's identity. A refused connection yields a
 // [*Refusal].
-func (l *links) call(ctx context.Context, raftID, address, method string, req, reply any) (Identity, error) {
-	k, err := l.get(ctx, raftID, address)
+func call[Req, Reply any](ctx context.Context, n *Node, raftID, address string,
+	method func(clusterpb.NodeClient, context.Context, Req, ...grpc.CallOption) (*Reply, error), req Req) (*Reply, Identity, error) {
+	k, err := n.links.get(ctx, raftID, address)
 	if err != nil {
-		return Identity{}, err
+		return nil, Identity{}, err
 	}
-	err = k.conn.Invoke(ctx, method, req, reply)
+	reply, err := method(clusterpb.NewNodeClient(k.conn), ctx, req)
 	if raftID == "" {
 		_ = k.conn.Close()
 	} else if err != nil && !errors.Is(ctx.Err(), context.Canceled) { // cancellation does not mean that the connection is broken
-		l.forget(raftID, k)
+		n.links.forget(raftID, k)
 	}
 	if err != nil {
-		return k.who, fmt.Errorf("node %s: %w", k.who.Node, err)
+		return nil, k.who, fmt.Errorf("node %s: %w", k.who.Node, err)
 	}
-	return k.who, nil
+	return reply, k.who, nil
 }
 
 // get returns a connection. If raftID is empty, the caller owns it and must close it.
@@ -265,7 +225,7 @@ func (l *links) known(raftID, address string) *link {
 
 // newCaller creates a gRPC client for cluster RPCs on c.
 func newCaller(c net.Conn) (*grpc.ClientConn, error) {
-	return newClient(c, grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{}), grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)))
+	return newClient(c, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)))
 }
 
 // newClient creates a gRPC client that uses c and never redials.

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// segmentChunk is the number of segment bytes per message.
+	// segmentChunk is the number of bytes per message of a stream.
 	segmentChunk = 256 << 10
 	// maxSegmentStreams limits how many segments a node sends concurrently.
 	maxSegmentStreams = 4
@@ -31,12 +31,12 @@ var ErrNoSegment = errors.New("cluster: no other node has the segment")
 // Successive calls rotate through the peers, because one copy may be corrupt. A failed
 // read can be resumed at the offset it reached. Segment implements placement.Source.
 func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error) {
-	list := n.others()
+	list := n.holders(group)
 	turn, without := int(n.asked.Add(1)), 0
 	errs := []error{ErrNoSegment}
 	for i := range list {
 		p := list[(turn+i)%len(list)]
-		r, err := n.openRemote(ctx, p, segmentRequest{Group: group, ID: id, From: from})
+		r, err := openStream(ctx, n, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: group, Id: id, From: from})
 		if err == nil {
 			return r, nil
 		}
@@ -51,57 +51,71 @@ func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64)
 	return nil, errors.Join(errs...)
 }
 
-// openRemote opens a segment on a peer and reads its first chunk.
-func (n *Node) openRemote(ctx context.Context, p peer, req segmentRequest) (io.ReadCloser, error) {
-	address, err := n.resolve(p.Raft)
+// holders returns the other members that have, or should have, a replica of a group.
+func (n *Node) holders(group uint32) []peer {
+	if n.replicas.Load() == nil {
+		return n.others()
+	}
+	v := n.view()
+	d, _ := v.state.DataGroup(group)
+	return slices.DeleteFunc(n.others(), func(p peer) bool {
+		return v.replica(p.Raft, group) == nil && !isMember(v.replica(v.self, group), p.Raft) && (d == nil || !slices.Contains(d.Replicas, p.Raft))
+	})
+}
+
+// Backup reads the backup stream of a data group from its leader.
+func (n *Node) Backup(ctx context.Context, group uint32) (io.ReadCloser, error) {
+	leader, err := n.awaitLeader(ctx, group)
 	if err != nil {
 		return nil, err
 	}
-	link, err := n.links.get(ctx, p.Raft, address)
+	return openStream(ctx, n, leader, clusterpb.NodeClient.Backup, &clusterpb.BackupRequest{Group: group})
+}
+
+// chunkStream is the receiving end of a byte stream.
+type chunkStream = grpc.ServerStreamingClient[clusterpb.Chunk]
+
+// openStream opens a byte stream from a peer and reads its first chunk.
+func openStream[Req any](ctx context.Context, n *Node, raftID string,
+	method func(clusterpb.NodeClient, context.Context, Req, ...grpc.CallOption) (chunkStream, error), req Req) (io.ReadCloser, error) {
+	address, err := n.resolve(raftID)
+	if err != nil {
+		return nil, err
+	}
+	link, err := n.links.get(ctx, raftID, address)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	s, err := link.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, methodSegment)
-	if err == nil {
-		err = s.SendMsg(req)
-	}
-	if err == nil {
-		err = s.CloseSend()
-	}
-	r := &remoteSegment{stream: s, cancel: cancel}
-	if err == nil {
+	r := &streamReader{cancel: cancel}
+	if r.stream, err = method(clusterpb.NewNodeClient(link.conn), ctx, req); err == nil {
 		err = r.next()
 	}
 	if err != nil && err != io.EOF {
 		cancel()
-		n.links.check(p.Raft, link)
+		n.links.check(raftID, link)
 		return nil, err
 	}
 	r.err = err
 	return r, nil
 }
 
-// remoteSegment reads a segment stream.
-type remoteSegment struct {
-	stream grpc.ClientStream
+// streamReader reads a byte stream.
+type streamReader struct {
+	stream chunkStream
 	cancel context.CancelFunc
-	buf    chunk
 	rest   []byte
 	err    error
 }
 
-func (r *remoteSegment) next() error {
-	r.rest = nil
-	if err := r.stream.RecvMsg(&r.buf); err != nil {
-		return err
-	}
-	r.rest = r.buf.b
-	return nil
+func (r *streamReader) next() error {
+	c, err := r.stream.Recv()
+	r.rest = c.GetData()
+	return err
 }
 
 // Read implements io.Reader.
-func (r *remoteSegment) Read(b []byte) (int, error) {
+func (r *streamReader) Read(b []byte) (int, error) {
 	for len(r.rest) == 0 {
 		if r.err == nil {
 			r.err = r.next()
@@ -116,35 +130,42 @@ func (r *remoteSegment) Read(b []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (r *remoteSegment) Close() error {
+func (r *streamReader) Close() error {
 	r.cancel()
 	return nil
 }
 
-// answerSegment handles the Segment RPC.
-func (n *Node) answerSegment(s grpc.ServerStream) error {
-	from, err := callerOf(s.Context())
-	if err != nil {
+// chunkSender is the sending end of a byte stream.
+type chunkSender = grpc.ServerStreamingServer[clusterpb.Chunk]
+
+// Backup implements clusterpb.NodeServer.
+func (s service) Backup(req *clusterpb.BackupRequest, stream chunkSender) error {
+	if _, err := s.memberCaller(stream.Context()); err != nil {
 		return err
 	}
-	var req segmentRequest
-	if err := s.RecvMsg(&req); err != nil {
-		return err
+	g := s.replicas.Load().group(req.Group)
+	if g == nil || g.Backup == nil {
+		return fmt.Errorf("cluster: group %d is not available on this node", req.Group)
 	}
-	g := n.replicas.Load().group(req.Group)
-	if !n.knows(from) {
-		return errNotMember(from) // the local catalog may be stale; the caller tries other peers and then retries
+	return g.Backup(stream.Context(), chunkWriter{s: stream})
+}
+
+// Segment implements clusterpb.NodeServer.
+func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) error {
+	if _, err := s.memberCaller(stream.Context()); err != nil {
+		return err // the local catalog may be stale; the caller tries other peers and then retries
 	}
-	if from.Cluster == "" || from.Cluster != n.Self().Cluster || g == nil || g.Segment == nil || req.From < 0 {
-		return fmt.Errorf("cluster: segment %d of group %d is not available on this node", req.ID, req.Group)
+	g := s.replicas.Load().group(req.Group)
+	if g == nil || g.Segment == nil || req.From < 0 {
+		return fmt.Errorf("cluster: segment %d of group %d is not available on this node", req.Id, req.Group)
 	}
 	select {
-	case n.sending <- struct{}{}:
-		defer func() { <-n.sending }()
-	case <-s.Context().Done():
-		return s.Context().Err()
+	case s.sending <- struct{}{}:
+		defer func() { <-s.sending }()
+	case <-stream.Context().Done():
+		return stream.Context().Err()
 	}
-	file, size, err := g.Segment(req.ID)
+	file, size, err := g.Segment(req.Id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return status.Error(codes.NotFound, err.Error())
 	}
@@ -152,8 +173,8 @@ func (n *Node) answerSegment(s grpc.ServerStream) error {
 		return err
 	}
 	sent, done := make(chan struct{}, 1), make(chan error, 1)
-	n.sends.Go(func() {
-		err := send(s, io.NewSectionReader(file, req.From, max(size-req.From, 0)), sent)
+	s.sends.Go(func() {
+		_, err := io.CopyBuffer(chunkWriter{stream, sent}, io.NewSectionReader(file, req.From, max(size-req.From, 0)), make([]byte, segmentChunk))
 		done <- errors.Join(err, file.Close())
 	})
 	for {
@@ -161,33 +182,28 @@ func (n *Node) answerSegment(s grpc.ServerStream) error {
 		case <-sent:
 		case err := <-done:
 			return err
-		case <-time.After(n.stall): // ending the stream unblocks send
+		case <-time.After(s.stall): // ending the stream unblocks the copy
 			return status.Error(codes.DeadlineExceeded, "cluster: segment transfer timed out waiting for the receiver")
 		}
 	}
 }
 
-// send copies r to the stream and signals sent after each message.
-func send(s grpc.ServerStream, r io.Reader, sent chan<- struct{}) error {
-	for {
-		// gRPC may retain the buffer, so each message gets a new one.
-		c := &chunk{b: make([]byte, segmentChunk)}
-		k, err := io.ReadFull(r, c.b)
-		if k > 0 {
-			c.b = c.b[:k]
-			if err := s.SendMsg(c); err != nil {
-				return err
-			}
-			select {
-			case sent <- struct{}{}:
-			default:
-			}
+// chunkWriter writes to a byte stream and signals sent, if not nil, after each message.
+type chunkWriter struct {
+	s    chunkSender
+	sent chan<- struct{}
+}
+
+// Write implements io.Writer.
+func (w chunkWriter) Write(b []byte) (int, error) {
+	for data := range slices.Chunk(b, segmentChunk) {
+		if err := w.s.Send(&clusterpb.Chunk{Data: data}); err != nil {
+			return 0, err
 		}
-		switch {
-		case err == io.EOF || err == io.ErrUnexpectedEOF:
-			return nil
-		case err != nil:
-			return err
+		select {
+		case w.sent <- struct{}{}:
+		default:
 		}
 	}
+	return len(b), nil
 }

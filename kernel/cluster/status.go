@@ -1,21 +1,14 @@
 package cluster
 
-import (
-	"context"
-	"slices"
-	"sync"
-	"time"
-
-	"github.com/trivium-mq/trivium/kernel"
-)
+// askTime is the timeout for polling the status of all members.
+const askTime = time.Second
 
 // Status polls the members for up to a second and returns the current cluster status.
 // Members that do not respond are reported unreachable. It avoids cached status because
 // operators use it to decide whether another node can be stopped.
 func (n *Node) Status() kernel.ClusterStatus {
 	asked := time.Now()
-	// Skip peers already known to be unreachable; they send a heartbeat when they return.
-	n.askAll(n.ctx, slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil }), func(string) {})
+	n.askAll(n.ctx, n.reachable(), askTime)
 	return n.status(asked)
 }
 
@@ -29,81 +22,63 @@ func (n *Node) status(since time.Time) kernel.ClusterStatus {
 	if err := n.Refused(); err != nil {
 		out.Refused = err.Error()
 	}
-	r := n.replicas.Load()
-	if r == nil {
+	if n.replicas.Load() == nil {
 		return out
 	}
-	members := n.Members()
-	names := map[string]string{}
-	for _, m := range members {
-		names[m.Raft] = m.Node
-	}
-	name := func(raftID string) string {
-		if known, ok := names[raftID]; ok {
-			return known
-		}
-		return raftID
-	}
-	votes := map[uint32]map[string]bool{}
-	for i := range r.Groups {
-		g := &r.Groups[i]
-		votes[g.ID] = map[string]bool{}
-		_, leader := g.Raft.Leader()
-		one := kernel.ClusterGroup{Group: g.ID, Leader: name(leader), Term: g.Raft.Term(), Commit: g.Raft.CommitIndex()}
-		for _, s := range g.Raft.Servers() {
-			if votes[g.ID][s.ID] = !s.Learner; s.Learner {
-				one.Learners = append(one.Learners, name(s.ID))
-			} else {
-				one.Voters = append(one.Voters, name(s.ID))
-			}
-		}
+	v := n.viewSince(since)
+	groups := append([]*catalog.DataGroup{{ID: metasvc.CatalogGroup}}, v.dataGroups()...)
+	for _, d := range groups {
+		g, leader := v.group(d.ID)
+		one := kernel.ClusterGroup{Group: d.ID, Leader: v.name(leader), Term: g.GetTerm(), Commit: g.GetCommit(),
+			Voters: v.names(g.GetVoters()), Learners: v.names(g.GetLearners()), Replicas: v.names(d.Replicas), Pinned: d.Pinned, Ready: d.Ready}
 		slices.Sort(one.Voters)
 		slices.Sort(one.Learners)
 		out.Groups = append(out.Groups, one)
 	}
-	for _, m := range members {
-		out.Nodes = append(out.Nodes, n.describe(m, n.statusSince(m.Raft, since), votes))
+	for _, c := range v.nodes {
+		one := v.describe(c, groups)
+		if n.peers.get(c.Raft).refused != nil {
+			one.State = kernel.NodeRefused
+		}
+		out.Nodes = append(out.Nodes, one)
 	}
 	return out
 }
 
-// describe builds a member's status from its heartbeat, which may be nil. votes holds each
-// group's voters by Raft ID.
-func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) kernel.ClusterNode {
-	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners}
-	if m.Self {
-		own := n.info()
-		info = &own
+// names converts Raft IDs to node IDs.
+func (v *view) names(raftIDs []string) (out []string) {
+	for _, id := range raftIDs {
+		out = append(out, v.name(id))
 	}
-	out.Low, out.Slow = info != nil && info.Low, info != nil && info.Slow
-	leads, voter, whole := 0, true, true
-	reported := map[uint32]GroupInfo{}
-	if info != nil {
-		for _, g := range info.Groups {
-			reported[g.Group] = g
+	return out
+}
+
+// describe builds a member's status.
+func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.ClusterNode {
+	m := v.member(c)
+	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners,
+		Low: m.Low, Slow: v.infos[c.Raft].GetSlow()}
+	var leads, votes, lags bool
+	for _, d := range groups {
+		g, leader := v.group(d.ID)
+		own := v.replica(c.Raft, d.ID)
+		assigned := slices.Contains(d.Replicas, c.Raft)
+		if d.ID != metasvc.CatalogGroup && !assigned && own == nil && !isMember(g, c.Raft) {
+			continue
 		}
-	}
-	groups := n.replicas.Load().Groups
-	for i := range groups {
-		id := groups[i].ID
-		g := reported[id]
-		rep := kernel.ClusterReplica{Group: id, Votes: votes[id][m.Raft], FullyReplicated: g.FullyReplicated, Applied: g.Applied, Leads: info != nil && g.Leader == m.Raft}
-		if rep.Leads {
-			leads++
-		}
-		voter, whole = voter && rep.Votes, whole && rep.FullyReplicated
-		out.Replicas = append(out.Replicas, rep)
+		r := kernel.ClusterReplica{Group: d.ID, Leads: leader == c.Raft, Votes: slices.Contains(g.GetVoters(), c.Raft),
+			FullyReplicated: own.GetFullyReplicated(), Behind: slices.Contains(g.GetBehind(), c.Raft), Applied: own.GetApplied()}
+		leads, votes, lags = leads || r.Leads, votes || r.Votes, lags || !r.FullyReplicated || r.Behind || assigned && !r.Votes
+		out.Replicas = append(out.Replicas, r)
 	}
 	switch {
-	case n.peers.get(m.Raft).refused != nil:
-		out.State = kernel.NodeRefused
-	case info == nil:
+	case !m.Reachable:
 		out.State = kernel.NodeUnreachable
-	case leads > 0:
+	case leads:
 		out.State = kernel.NodeLeader
-	case !voter:
+	case !votes:
 		out.State = kernel.NodeLearner
-	case !whole, m.Behind:
+	case lags:
 		out.State = kernel.NodeCatchingUp
 	default:
 		out.State = kernel.NodeFollower
@@ -111,41 +86,71 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 	return out
 }
 
-// FullyReplicated polls the other replicas of a group for up to a second and returns the
-// Raft IDs of those that have every segment.
-func (n *Node) FullyReplicated(ctx context.Context, group uint32) []string {
-	var mu sync.Mutex
-	var out []string
-	n.askAll(ctx, n.others(), func(raftID string) {
-		if i := n.fresh(raftID); i != nil && i.fullyReplicated(group) {
-			mu.Lock()
-			out = append(out, raftID)
-			mu.Unlock()
-		}
-	})
-	return out
+// DiskShortage describes the data groups that cannot take publishes for lack of disk space.
+type DiskShortage struct {
+	// Leader is the ID of another node that leads a group and is low on disk space, or "".
+	Leader string
+	// Short of a group's Voters are low on disk space or unreachable, which leaves no quorum.
+	// Both are 0 if there is no such group.
+	Short, Voters int
 }
 
-// askAll exchanges heartbeats with the members concurrently. It calls answered, possibly
-// concurrently, for each one that responds within askTime.
-func (n *Node) askAll(caller context.Context, members []peer, answered func(raftID string)) {
+// DiskShortage evaluates the latest heartbeats. It is cheap while no node is low.
+func (n *Node) DiskShortage() (s DiskShortage) {
+	if n.replicas.Load() == nil || !n.low() && !n.peers.anyLow() {
+		return s
+	}
+	return n.view().diskShortage()
+}
+
+func (v *view) diskShortage() (s DiskShortage) {
+	for _, d := range v.dataGroups() {
+		g, leader := v.group(d.ID)
+		if leader != v.self && v.infos[leader].GetLow() {
+			s.Leader = v.name(leader)
+		}
+		// At least one voter must be low: unreachable ones alone are not a disk problem.
+		voters, low, down := len(g.GetVoters()), 0, 0
+		for _, id := range g.GetVoters() {
+			low, down = low+count(v.infos[id].GetLow()), down+count(!v.up(id))
+		}
+		if low > 0 && voters > 1 && voters-low-down <= voters/2 {
+			s.Short, s.Voters = low+down, voters
+		}
+	}
+	return s
+}
+
+// FullyReplicated polls the other members for up to a second and returns the Raft IDs of
+// those that have every segment of a group.
+func (n *Node) FullyReplicated(ctx context.Context, group uint32) (list []string) {
+	if n.replicas.Load() == nil {
+		return nil
+	}
+	asked := time.Now()
+	n.askAll(ctx, n.others(), askTime)
+	v := n.viewSince(asked)
+	for id := range v.infos {
+		if id != v.self && v.caughtUp(id, group, nil) {
+			list = append(list, id)
+		}
+	}
+	return list
+}
+
+// askAll exchanges heartbeats with the members concurrently, for at most limit.
+func (n *Node) askAll(caller context.Context, members []peer, limit time.Duration) {
 	// Cancel instead of setting a deadline: an expired deadline would close the shared
 	// connection.
 	ctx, cancel := context.WithCancel(n.ctx)
 	defer cancel()
 	defer context.AfterFunc(caller, cancel)()
-	defer time.AfterFunc(askTime, cancel).Stop()
+	defer time.AfterFunc(limit, cancel).Stop()
 	var work sync.WaitGroup
 	for _, p := range members {
-		address, err := n.resolve(p.Raft)
-		if err != nil {
-			continue
+		if address, err := n.resolve(p.Raft); err == nil {
+			work.Go(func() { _ = n.exchange(ctx, p.Raft, address) }) // a failure leaves the old status
 		}
-		work.Go(func() {
-			if n.exchange(ctx, p.Raft, address) == nil {
-				answered(p.Raft)
-			}
-		})
 	}
 	work.Wait()
 }

@@ -22,6 +22,7 @@ type fsm struct {
 
 	dispatched atomic.Uint64 // highest index passed to the machine
 	applied    atomic.Uint64 // highest index that the machine has finished applying
+	servers atomic.Pointer[[]raft.Server] // of the last applied configuration; may be nil
 	entries    []Entry       // reused
 	responses  []any         // reused; all nil
 
@@ -54,7 +55,9 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 			f.mu.Lock()
 			f.configs = append(f.configs, configuration{l.Index, l.Data})
 			f.mu.Unlock()
-			f.configured(raft.DecodeConfiguration(l.Data))
+			c := raft.DecodeConfiguration(l.Data)
+			f.servers.Store(&c.Servers)
+			f.configured(c)
 		}
 	}
 	f.dispatched.Store(applied)
@@ -107,6 +110,10 @@ func (f *fsm) begin(m checkpoint.Meta) {
 	f.configs = f.configs[:0]
 	if m.Index > 0 {
 		f.configs = append(f.configs, configuration{m.ConfigurationIndex, m.Configuration})
+	}
+	if len(m.Configuration) > 0 {
+		c := raft.DecodeConfiguration(m.Configuration)
+		f.servers.Store(&c.Servers)
 	}
 	f.dispatched.Store(m.Index)
 	f.applied.Store(m.Index)

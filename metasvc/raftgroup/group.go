@@ -63,7 +63,8 @@ func Open(cfg Config) (*Group, error) {
 	}
 	g.leadership.Store(&Leadership{})
 	g.lease = NewLease(&cfg)
-	g.store.now = g.lease.now
+	g.store.now, g.store.last = g.lease.now, g.LastIndex
+	g.store.floor, _ = cfg.Group.GetUint64([]byte(keyFloor)) // 0 if absent
 	c := NewestCheckpoint(cfg.Checkpoints)
 	if c.Index != cfg.Restored {
 		return nil, fmt.Errorf("raftgroup: group %d: the state machine is at checkpoint %d, but the newest checkpoint is at %d",
@@ -92,7 +93,9 @@ func (g *Group) start(c checkpoint.Meta) error {
 	if err != nil {
 		return err
 	}
-	g.store.quiet.Store(g.lease.now() + g.lease.length)
+	if term, _ := Retired(g.cfg.Group); term > 0 || c.Index > 0 { // a new replica has supported no lease
+		g.store.quiet.Store(g.lease.now() + g.lease.length)
+	}
 	g.store.self = trans.EncodePeer(raft.ServerID(g.cfg.NodeID), trans.LocalAddr())
 	r, err := raft.NewRaft(g.raftConfig(), g.fsm, g.store, g.store, snapshots{g.cfg.Checkpoints}, trans)
 	if err != nil {

@@ -9,7 +9,17 @@ import (
 
 // Servers returns the members, as of the newest configuration in the log.
 func (g *Group) Servers() []Server {
-	servers := g.raft.Load().GetConfiguration().Configuration().Servers
+	return convertServers(g.raft.Load().GetConfiguration().Configuration().Servers)
+}
+
+// Configuration is like Servers, and also reports whether that configuration is committed.
+func (g *Group) Configuration() (servers []Server, committed bool) {
+	newest := g.raft.Load().GetConfiguration().Configuration().Servers
+	applied := g.fsm.servers.Load()
+	return convertServers(newest), applied != nil && slices.Equal(newest, *applied)
+}
+
+func convertServers(servers []raft.Server) []Server {
 	out := make([]Server, len(servers))
 	for i, s := range servers {
 		out[i] = Server{ID: string(s.ID), Address: string(s.Address), Learner: s.Suffrage != raft.Voter}
@@ -50,7 +60,13 @@ func (g *Group) AddServer(ctx context.Context, s Server) error {
 	})
 }
 
-// RemoveServer removes a member. The node may return only with an empty log and a new ID.
+// DemoteServer makes a voter a learner.
+func (g *Group) DemoteServer(ctx context.Context, id string) error {
+	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.DemoteVoter(raft.ServerID(id), 0, 0) })
+}
+
+// RemoveServer removes a member. Before the node returns with an empty log and the same ID,
+// it must call Retire.
 func (g *Group) RemoveServer(ctx context.Context, id string) error {
 	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.RemoveServer(raft.ServerID(id), 0, 0) })
 }

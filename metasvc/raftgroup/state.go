@@ -40,6 +40,7 @@ func (g *Group) Leadership() Leadership { return *g.leadership.Load() }
 
 // MayVote reports whether this node may vote, including for itself. It may not for up to a
 // heartbeat timeout after startup, and a leadership transfer to it fails during that time.
+// See also Retire.
 func (g *Group) MayVote() bool { return g.store.mayVote() }
 
 // Term returns the current term.

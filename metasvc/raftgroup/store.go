@@ -25,22 +25,27 @@ type store struct {
 	now   func() int64
 	quiet atomic.Int64 // no votes before this time
 
+	// floor is the index that last must reach before the node votes; see Retire.
+	floor uint64
+	last func() uint64
+
 	self      []byte        // this node's encoded candidate ID
 	votes     uint64        // term of the vote being stored
 	candidacy atomic.Uint64 // highest term with a vote for itself; see Group.Candidacy
 }
 
-var errVotingDisabled = errors.New("raftgroup: voting is disabled briefly after startup")
+var errVotingDisabled = errors.New("raftgroup: voting is disabled after startup and until a new replica has caught up")
 
 var errTerm = errors.New("raftgroup: failed to persist the current term")
 
 const (
 	KeyCurrentTerm = "CurrentTerm"
 	keyVoteTerm    = "LastVoteTerm" // the first write of each vote
+	keyFloor = "Floor"
 	keyVoteFor     = "LastVoteCand"
 )
 
-func (s *store) mayVote() bool { return s.now() >= s.quiet.Load() }
+func (s *store) mayVote() bool { return s.now() >= s.quiet.Load() && (s.floor == 0 || s.last() >= s.floor) }
 
 // SetUint64 implements raft.StableStore.
 func (s *store) SetUint64(key []byte, value uint64) error {
@@ -79,3 +84,28 @@ func (s *store) StoreLogs(logs []*raft.Log) error {
 	}
 	return s.Group.StoreLogs(logs)
 }
+
+// Retire prepares the empty log of a deleted replica for a later one with the same node ID.
+// term and index are the leader's term and commit index after it removed the replica.
+//
+// A member that missed the removal still counts this node as a voter, and the two could form
+// a quorum that lacks committed entries. The later replica therefore rejects leaders of
+// earlier terms, and does not vote until its log has reached index.
+func Retire(log *wal.Group, term, index uint64) error {
+	if err := log.SetUint64([]byte(keyFloor), index); err != nil {
+		return err
+	}
+	return Begin(log, max(term, 2)) // term 1 would allow another bootstrap
+}
+
+// Retired returns the stored term of a group that is not open, and the highest index that it
+// holds or that was passed to Retire.
+func Retired(log *wal.Group) (term, index uint64) {
+	term, _ = log.GetUint64([]byte(KeyCurrentTerm)) // 0 if absent
+	index, _ = log.GetUint64([]byte(keyFloor))
+	last, _ := log.LastIndex() // never fails
+	return term, max(index, last)
+}
+
+// Floor returns the index that was passed to Retire, or 0.
+func (g *Group) Floor() uint64 { return g.store.floor }

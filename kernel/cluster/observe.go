@@ -1,0 +1,90 @@
+package cluster
+
+// leaderOf returns this node's view of a group's leader, or the zero value if the leader
+// is changing.
+func leaderOf(g *Group, self string) leader {
+	leads, id := g.Raft.Leader()
+	l := leader{id, g.Raft.Term()}
+	if _, again := g.Raft.Leader(); again != id || id == self && !leads {
+		return leader{}
+	}
+	return l
+}
+
+// observe tracks leaders and peer watermarks, updates the peer cache and detects this
+// node's removal. It runs until Close.
+func (n *Node) observe() {
+	tick := beat.NewTicker(reconcileEvery)
+	defer tick.Stop()
+	seen, disk := map[uint32]leader{}, healthy
+	watermarks := watermarkStore{node: n, at: time.Now()}
+	defer watermarks.write(true)
+	for {
+		changed := n.cfg.Leaders.Changed()
+		r, self := n.replicas.Load(), n.Self()
+		for i := range r.Groups {
+			id := r.Groups[i].ID
+			l := leaderOf(&r.Groups[i], self.Raft)
+			if l.raft != "" && l.raft != self.Raft && l == seen[id] { // seen twice, so the term is this leader's and not a later one
+				n.rollback.led(id, l.raft, l.term)
+			}
+			if l != seen[id] {
+				n.triggerHeartbeat()
+			}
+			seen[id] = l
+		}
+		n.observeSelf(self)
+		if now := n.diskHealth(); now != disk {
+			disk = now
+			n.triggerHeartbeat()
+		}
+		n.rollback.advanceFloors(r)
+		watermarks.write(false)
+		if n.keys != nil {
+			n.keys.warn(time.Now())
+		}
+		peers, lone := n.others(), n.lone(r, self)
+		if lone {
+			peers = nil // the cached peers have been removed
+		}
+		if lone || len(peers) > 0 {
+			if err := n.peerCache.set(self.Cluster, peers); err != nil {
+				n.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
+			}
+		}
+		select {
+		case <-tick.C:
+		case <-changed:
+			n.wakeReconciler()
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
+
+// lone reports whether this node is the only member. It checks the Raft configurations
+// too, because a stale catalog may list only this node.
+func (n *Node) lone(r *Replicas, self Identity) bool {
+	known, others := false, false
+	r.Catalog.State().Nodes(func(m *catalog.Node) {
+		known = known || m.Raft == self.Raft
+		others = others || m.Raft != self.Raft
+	})
+	for i := range r.Groups {
+		if s := r.Groups[i].Raft.Servers(); len(s) != 1 || s[0].ID != self.Raft {
+			return false
+		}
+	}
+	return known && !others
+}
+
+// observeSelf checks that this node is still a member. It leaves the incarnation for peers
+// to check, because a single node may have a new node file.
+func (n *Node) observeSelf(self Identity) {
+	s := n.replicas.Load().Catalog.State()
+	if m, ok := s.Node(self.Node); s.Removed(self.Raft) || ok && m.Raft != self.Raft {
+		if err := n.checkMembership(self); err != nil {
+			n.expel(asRefusal(err))
+		}
+	}
+}

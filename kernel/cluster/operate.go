@@ -1,0 +1,167 @@
+package cluster
+
+const (
+	// operatePause is the delay between attempts of an operation.
+	operatePause = 300 * time.Millisecond
+	// minTries is the minimum number of attempts. If the leader does not respond, attempts
+	// continue until an election has had time to finish, because followers keep reporting a
+	// dead leader for a while.
+	minTries = 5
+	// operateTime is the overall timeout of an operation.
+	operateTime = 30 * time.Second
+	// leaderTime is how long an operation waits for an election.
+	leaderTime = 5 * time.Second
+	// pollInterval is how often an operation checks whether it has taken effect.
+	pollInterval = 50 * time.Millisecond
+)
+
+var (
+	errLeaderChanged = kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader has changed")
+	errStarting      = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is starting")
+)
+
+// Barrier asks the leader of a group for a log index that covers every write confirmed
+// before the call.
+func (n *Node) Barrier(ctx context.Context, group uint32) (uint64, error) {
+	out, err := n.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_BARRIER, Group: group})
+	if kernel.CodeOf(err) == kernel.CodeUnknown { // a barrier changes nothing
+		err = kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+	}
+	return out.GetIndex(), err
+}
+
+// operate runs an operation on the leader of its group, retrying across leader changes.
+func (n *Node) operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, operateTime)
+	defer cancel()
+	for try, begun := 1, time.Now(); ; try++ {
+		out, err := n.operateAt(ctx, op)
+		_, noLeader := errors.AsType[leaderless](err)
+		if noLeader && op.Again { // a leader started the operation and then failed
+			return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v; the operation may still complete when the quorum is restored", err)
+		}
+		unanswered := kernel.CodeOf(err) == kernel.CodeUnknown && time.Since(begun) < leaderTime
+		if !kernel.Unserved(err) || noLeader || try >= minTries && !unanswered || !pause(ctx, operatePause) {
+			return out, err
+		}
+		op.Again = true
+	}
+}
+
+// operateAt runs an operation on the current leader of its group.
+func (n *Node) operateAt(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+	leader, err := n.awaitLeader(ctx, op.Group)
+	if err != nil {
+		return nil, err
+	}
+	if leader == n.Self().Raft {
+		return n.execute(ctx, leader, op)
+	}
+	address, err := n.resolve(leader)
+	if err != nil {
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", leader, "%v", err)
+	}
+	out, _, err := call(ctx, n, leader, address, clusterpb.NodeClient.Operate, op)
+	if err != nil {
+		return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "no response from the leader: %v", err)
+	}
+	return out, out.Error.Err()
+}
+
+// leaderless wraps the error of an operation that timed out waiting for an election.
+type leaderless struct{ error }
+
+func (e leaderless) Unwrap() error { return e.error }
+
+// leaderless returns an error that reports how many voters of a group are reachable.
+func (v *view) leaderless(group uint32) error {
+	g, _ := v.group(group)
+	up, including := 0, ""
+	for _, id := range g.GetVoters() {
+		if up += count(v.up(id)); id == v.self {
+			including = ", including this node"
+		}
+	}
+	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader: of %d voters in group %d, %d are reachable%s; "+
+		"changes require a quorum; if the quorum is lost permanently, trivium recover --force-new-cluster continues with one node", len(g.GetVoters()), group, up, including)}
+}
+
+// awaitLeader waits until a group has a leader and returns its Raft ID.
+func (n *Node) awaitLeader(ctx context.Context, group uint32) (string, error) {
+	if n.replicas.Load() == nil {
+		return "", errStarting
+	}
+	timeout := time.After(leaderTime)
+	for {
+		changed := n.cfg.Leaders.Changed()
+		if leader, _ := n.cfg.Leaders.Get(group); leader != "" {
+			return leader, nil
+		}
+		select {
+		case <-changed:
+			continue
+		case <-timeout:
+		case <-ctx.Done():
+		}
+		return "", n.view().leaderless(group)
+	}
+}
+
+// Operate implements clusterpb.NodeServer.
+func (s service) Operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+	from, err := s.clusterCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out, err := s.execute(ctx, from.Raft, op)
+	if err != nil {
+		out = &clusterpb.Outcome{Error: kernelpb.NewError(err)}
+	}
+	return out, nil
+}
+
+// execute runs an operation of the node with Raft ID from, if this node leads its group.
+func (n *Node) execute(ctx context.Context, from string, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+	r := n.replicas.Load()
+	g := r.group(op.Group)
+	if g == nil {
+		return nil, errLeaderChanged
+	}
+	if leads, _ := g.Raft.Leader(); !leads {
+		return nil, errLeaderChanged
+	}
+	if from != n.Self().Raft && n.view().node(from) == nil {
+		return nil, kernel.Errorf(kernel.CodeAccessRefused, "", "", "%v", errNotMember(Identity{Node: from}))
+	}
+	out, err := new(clusterpb.Outcome), error(nil)
+	switch op.Kind {
+	case clusterpb.Operation_REMOVE:
+		err = n.remove(ctx, op)
+	case clusterpb.Operation_DRAIN:
+		_, err = r.Catalog.Do(ctx, catalog.DrainNode{ID: string(op.Node), Draining: !op.Undo})
+		n.wakeReconciler()
+	case clusterpb.Operation_PIN:
+		out.Index, err = n.changeGroups(ctx, func(v *view) []catalog.DataGroup { return v.pin(op.Target, string(op.Node)) })
+	case clusterpb.Operation_UNPIN:
+		out.Index, err = n.changeGroups(ctx, n.unpin)
+	case clusterpb.Operation_MOVE:
+		err = n.move(ctx, g, string(op.Node))
+	case clusterpb.Operation_BARRIER:
+		out.Index, err = g.Barrier(ctx)
+	case clusterpb.Operation_RELEASE:
+		return n.release(ctx, g, from)
+	default:
+		err = kernel.Errorf(kernel.CodeNotImplemented, "operation", op.Kind.String(), "unknown operation")
+	}
+	return out, err
+}
+
+// await polls until done returns true. It returns false if ctx ends or the node closes first.
+func (n *Node) await(ctx context.Context, done func(*catalog.State) bool) bool {
+	for !done(n.replicas.Load().Catalog.State()) {
+		if !pause(ctx, pollInterval) || n.ctx.Err() != nil {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,173 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Defaults of Config.
+const (
+	defaultFactor       = 3
+	defaultReplaceAfter = 5 * time.Minute
+)
+
+// lost reports whether a node has been unreachable for Config.ReplaceAfter. Time before
+// leadSince does not count, because this node may have been the one that was cut off.
+func (n *Node) lost(raftID string, leadSince time.Time) bool {
+	limit := cmp.Or(n.cfg.ReplaceAfter, defaultReplaceAfter)
+	return raftID != n.Self().Raft && time.Since(leadSince) > limit && time.Since(n.peers.get(raftID).seen) > limit
+}
+
+// newPlanner returns the planner of the catalog leader.
+func (n *Node) newPlanner(v *view, leadSince time.Time) *planner {
+	p := &planner{count: n.cfg.DataGroups, factor: cmp.Or(n.cfg.ReplicationFactor, defaultFactor)}
+	members := v.replica(v.self, metasvc.CatalogGroup)
+	for _, c := range v.nodes {
+		one := planNode{raft: c.Raft, low: v.infos[c.Raft].GetLow()}
+		switch i := v.infos[c.Raft]; {
+		case c.Leaving:
+			one.state = nodeLeaving
+		case n.lost(c.Raft, leadSince):
+			one.state = nodeLost
+		case !i.GetAttached() || i.Stopping || !isMember(members, c.Raft) || !members.Committed:
+			one.state = nodeDown // a node that is alone in the catalog bootstraps empty replicas
+		}
+		p.nodes = append(p.nodes, one)
+	}
+	v.state.DataGroups(func(d *catalog.DataGroup) {
+		one := &planGroup{DataGroup: *d}
+		if g, leader := v.group(d.ID); leader != "" {
+			one.voters = append([]string{leader}, slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return id == leader })...)
+			one.pending = len(g.Learners) > 0 || !g.Committed
+		}
+		p.groups = append(p.groups, one)
+	})
+	return p
+}
+
+// planStep returns the catalog leader's next change of the data groups, or nil.
+func (n *Node) planStep(v *view, leadSince time.Time) step {
+	if v.node(v.self) == nil {
+		return nil // the node records come first
+	}
+	p := n.newPlanner(v, leadSince)
+	if len(p.plan()) > 0 {
+		return func(ctx context.Context) error {
+			_, err := n.changeGroups(ctx, func(v *view) []catalog.DataGroup { return n.newPlanner(v, leadSince).plan() })
+			return err
+		}
+	}
+	placed := &clusterpb.Placed{Revision: v.state.Revision()}
+	for _, one := range p.nodes {
+		if one.state == nodeUp {
+			placed.Nodes = append(placed.Nodes, one.raft)
+		}
+	}
+	if old := n.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) { // a joining node must be able to reach the revision
+		n.placed.Store(placed)
+	}
+	return nil
+}
+
+// changeGroups commits the data groups that change computes from a current view, and returns
+// the catalog's revision.
+func (n *Node) changeGroups(ctx context.Context, change func(*view) []catalog.DataGroup) (uint64, error) {
+	n.planning.Lock()
+	defer n.planning.Unlock()
+	v, c := n.view(), n.replicas.Load().Catalog
+	var ops []catalog.Op
+	for _, g := range change(v) {
+		n.log.Info().Uint32("group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).Msg("assigning the replicas of a data group")
+		ops = append(ops, catalog.PutDataGroup{Group: g})
+	}
+	if len(ops) == 0 {
+		return v.state.Revision(), nil
+	}
+	_, err := c.Do(ctx, ops...)
+	return c.State().Revision(), err
+}
+
+// replicaStep returns the step that opens or deletes this node's replica of a group, or nil.
+func (n *Node) replicaStep(v *view, d *catalog.DataGroup) step {
+	g := n.replicas.Load().group(d.ID)
+	switch assigned := slices.Contains(d.Replicas, v.self); {
+	case assigned && g == nil:
+		return func(context.Context) error {
+			n.log.Info().Uint32("group", d.ID).Msg("opening a replica")
+			return n.openReplica(d.ID, d.Bootstrap == v.self && !d.Ready)
+		}
+	case assigned || g == nil:
+		return nil
+	case abandoned(d):
+		return func(context.Context) error {
+			g.Close()
+			return n.dropReplica(d.ID, g.Raft.Term()+1, math.MaxUint64)
+		}
+	}
+	if status, leader := v.group(d.ID); leader == "" || leader == v.self || isMember(status, v.self) || !status.Committed {
+		return nil
+	}
+	return func(ctx context.Context) error { return n.releaseReplica(ctx, g) }
+}
+
+// releaseReplica deletes a replica that its group no longer needs. It closes the replica
+// before it asks the leader, so that nothing is acknowledged after the leader's answer.
+func (n *Node) releaseReplica(ctx context.Context, g *Group) error {
+	g.Close()
+	out, err := n.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RELEASE, Group: g.ID})
+	if err != nil {
+		return errors.Join(err, n.openReplica(g.ID, false))
+	}
+	return n.dropReplica(g.ID, max(out.Term, g.Raft.Term()), out.Index)
+}
+
+// release runs on the leader. It confirms that a node is not a member of the group, and
+// returns an index that covers its removal.
+func (n *Node) release(ctx context.Context, g *Group, raftID string) (*clusterpb.Outcome, error) {
+	status := n.groupInfo(g)
+	index := g.Raft.CommitIndex()
+	if err := g.Raft.VerifyLeader(ctx); err != nil {
+		return nil, errLeaderChanged
+	}
+	if isMember(status, raftID) || !status.Committed {
+		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of group %d", g.ID)
+	}
+	return &clusterpb.Outcome{Index: index, Term: status.Term}, nil
+}
+
+func (n *Node) openReplica(id uint32, bootstrap bool) error {
+	g, err := n.replicas.Load().Open(id, bootstrap)
+	n.setReplica(id, g)
+	return err
+}
+
+func (n *Node) dropReplica(id uint32, term, index uint64) error {
+	n.log.Info().Uint32("group", id).Msg("deleting a replica that is no longer assigned to this node")
+	if err := n.replicas.Load().Drop(id, term, index); err != nil {
+		return errors.Join(err, n.openReplica(id, false))
+	}
+	n.setReplica(id, nil)
+	return nil
+}
+
+// setReplica replaces the replica of a group, or removes it if g is nil.
+func (n *Node) setReplica(id uint32, g *Group) {
+	n.replicasMu.Lock()
+	defer n.replicasMu.Unlock()
+	r := *n.replicas.Load()
+	r.Groups = slices.DeleteFunc(slices.Clone(r.Groups), func(old Group) bool { return old.ID == id })
+	if g != nil {
+		r.Groups = append(r.Groups, *g)
+		slices.SortFunc(r.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
+	}
+	n.replicas.Store(&r)
+}
