@@ -29,52 +29,58 @@ func (c *Catalog) Export(fsys vfs.FS, dir string) (checkpoint.Meta, error) {
 	return meta, nil
 }
 
-// Isolate makes a node the only member of a stopped catalog and keeps everything in its
-// checkpoints and log, committed or not. It removes all node records and writes a
-// checkpoint, so that the next start sees none of the old members. It returns the state
-// before that removal and the index of its last entry.
-func Isolate(fsys vfs.FS, dir string, log *wal.Group, nodeID string) (*catalog.State, uint64, error) {
-	state, index, err := isolate(fsys, dir, log, nodeID)
-	if err != nil {
-		err = fmt.Errorf("catalog: %w", err)
-	}
-	return state, index, err
-}
-
-func isolate(fsys vfs.FS, dir string, log *wal.Group, nodeID string) (*catalog.State, uint64, error) {
+// Replay returns the state of a stopped catalog after everything in its checkpoints and log,
+// committed or not.
+func Replay(fsys vfs.FS, dir string, log *wal.Group) (*catalog.State, error) {
 	store, err := checkpoint.Open(fsys, dir)
 	if err != nil {
-		return nil, 0, err
+		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	state, newest, err := readNewest(store)
-	if err != nil {
-		return nil, 0, err
+	if err == nil {
+		err = raftgroup.ReconcileLog(log, newest)
 	}
-	last, _, _, err := raftgroup.End(log, newest)
 	if err != nil {
-		return nil, 0, err
+		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	err = raftgroup.Commands(log, newest.Index, func(e raftgroup.Entry) error {
 		cmd, err := catalog.DecodeCommand(e.Data)
 		if err != nil {
-			return fmt.Errorf("entry %d: %w", e.Index, err)
+			return fmt.Errorf("catalog: entry %d: %w", e.Index, err)
 		}
 		state, _, _ = cmd.Apply(state, e.Term) // a rejected command changes nothing
 		return nil
 	})
+	return state, err
+}
+
+// Isolate makes a node the only member of a stopped catalog whose state Replay has returned.
+// It removes all node records, assigns the ready data groups to the node and abandons the
+// others. It writes a checkpoint, so that the next start sees none of the old members.
+func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, nodeID string) error {
+	store, err := checkpoint.Open(fsys, dir)
 	if err != nil {
-		return nil, 0, err
+		return fmt.Errorf("catalog: %w", err)
 	}
 	forget := catalog.Command{Ops: []catalog.Op{catalog.ForgetNodes{}}}
-	meta, err := raftgroup.Isolate(log, newest, nodeID, forget.Append(nil))
-	if err != nil {
-		return nil, 0, err
+	state.DataGroups(func(old *catalog.DataGroup) {
+		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready}
+		if g.Ready {
+			g.Replicas = []string{nodeID}
+		}
+		forget.Ops = append(forget.Ops, catalog.PutDataGroup{Group: g})
+	})
+	meta, err := raftgroup.Isolate(log, raftgroup.NewestCheckpoint(store), nodeID, forget.Append(nil))
+	if err == nil {
+		state, _, err = state.Apply(forget.Ops)
 	}
-	alone, _, err := state.Apply(forget.Ops)
-	if err != nil {
-		return nil, 0, err
+	if err == nil {
+		err = store.Write(meta, state.Write)
 	}
-	return state, last, store.Write(meta, alone.Write)
+	if err != nil {
+		return fmt.Errorf("catalog: %w", err)
+	}
+	return nil
 }
 
 // readNewest reads the newest intact checkpoint, or returns an empty state if there is

@@ -28,7 +28,7 @@ type Snapshot struct {
 	// LowDisk is on while this node is low on disk space. By itself it blocks nobody.
 	LowDisk State
 	Memory  State
-	// Replicas is on when too few voters have disk space to form a quorum.
+	// Replicas is on when too few voters of a data group have disk space to form a quorum.
 	Replicas State
 	// Leader is on while the node has no lease from the catalog leader.
 	Leader State
@@ -59,9 +59,11 @@ type Monitor struct {
 	// changed is signalled after each change; capacity 1.
 	changed chan struct{}
 
-	mu     sync.Mutex // serializes changes
-	now    atomic.Pointer[Snapshot]
-	raised [3]atomic.Uint64 // times raised: disk, memory, replicas
+	mu        sync.Mutex // serializes changes
+	leads     bool       // see SetDisk
+	lowLeader string     // see SetLowLeader
+	now       atomic.Pointer[Snapshot]
+	raised    [3]atomic.Uint64 // times raised: disk, memory, replicas
 
 	// writeFailed is set if a failed write raised the disk alarm rather than the
 	// free-space threshold. used and limit are memory figures in bytes.
@@ -89,16 +91,45 @@ func (a *Monitor) Update(fn func(*Snapshot)) {
 	}
 }
 
-// SetDisk raises or clears the disk alarm. The store logs the change.
-func (a *Monitor) SetDisk(low bool, free, floor int64) {
+// SetDisk raises or clears the alarm for this node's disk, which the store logs. leads says
+// whether the node leads a data group.
+func (a *Monitor) SetDisk(low, leads bool, free, floor int64) {
 	a.Update(func(now *Snapshot) {
-		now.Disk = State{}
-		if low {
+		switch {
+		case !low:
+			now.LowDisk = State{}
+		case !now.LowDisk.On:
 			a.raised[0].Add(1)
 			a.writeFailed.Store(free >= floor)
-			now.Disk = State{On: true, Since: time.Now(), Reason: a.diskReason(free, floor)}
+			now.LowDisk = State{On: true, Since: time.Now(), Reason: a.diskReason(free, floor)}
 		}
+		a.leads = leads
+		a.deriveDisk(now)
 	})
+}
+
+// SetLowLeader records the name of another node that leads a data group and is low on disk
+// space, or "" if there is none.
+func (a *Monitor) SetLowLeader(node string) {
+	a.mu.Lock()
+	same := a.lowLeader == node
+	a.lowLeader = node
+	a.mu.Unlock()
+	if !same {
+		a.Update(a.deriveDisk)
+	}
+}
+
+// deriveDisk sets the alarm that blocks publishers. The caller holds mu.
+func (a *Monitor) deriveDisk(now *Snapshot) {
+	switch {
+	case now.LowDisk.On && a.leads:
+		now.Disk = now.LowDisk
+	case a.lowLeader != "":
+		now.Disk = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("node %s leads a data group and is low on disk space", a.lowLeader)}
+	default:
+		now.Disk = State{}
+	}
 }
 
 // diskReason describes the disk alarm for the given free bytes.
@@ -193,8 +224,11 @@ func (a *Monitor) Changed() <-chan struct{} { return a.changed }
 // the free bytes and the alarm threshold.
 func (a *Monitor) Current(disk func() (free, threshold int64)) *Snapshot {
 	now := *a.Load()
-	if now.Disk.On {
-		now.Disk.Reason = a.diskReason(disk())
+	if local := now.Disk == now.LowDisk; now.LowDisk.On {
+		now.LowDisk.Reason = a.diskReason(disk())
+		if local {
+			now.Disk = now.LowDisk
+		}
 	}
 	if now.Memory.On {
 		now.Memory.Reason = memoryReason(a.used.Load(), a.limit.Load())
@@ -205,7 +239,7 @@ func (a *Monitor) Current(disk func() (free, threshold int64)) *Snapshot {
 // Each calls fn with the state of every resource alarm and how often it was raised.
 func (a *Monitor) Each(fn func(resource string, on bool, raised uint64)) {
 	now := a.Load()
-	fn("disk", now.Disk.On, a.raised[0].Load())
+	fn("disk", now.Disk.On || now.LowDisk.On, a.raised[0].Load())
 	fn("memory", now.Memory.On, a.raised[1].Load())
 	fn("replicas", now.Replicas.On, a.raised[2].Load())
 }

@@ -26,7 +26,7 @@ type memoryUse struct {
 	cycles uint64
 }
 
-// memoryGauge watches the memory in use against the limit. It is for one
+// MemoryGauge watches the memory in use against the limit. It is for one
 // goroutine.
 type MemoryGauge struct {
 	limit   int64 // 0 = none
@@ -39,6 +39,7 @@ type MemoryGauge struct {
 	after time.Time // earliest time for the next forced collection
 }
 
+// NewMemoryGauge returns a gauge for a limit in bytes; 0 disables it.
 func NewMemoryGauge(limit int64) *MemoryGauge {
 	samples := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/total:bytes"},

@@ -2,6 +2,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -12,6 +13,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -62,12 +65,15 @@ func (p *progress) add(bytes int) {
 
 // Source is the running node that a backup copies.
 type Source struct {
-	FS       vfs.FS // nil means the operating system's
+	FS       vfs.FS
 	DataDir  string
 	Version  string
 	Identity datadir.Identity
 	Catalog  *metasvc.Catalog
-	Store    *placement.Group
+	// Replica returns the local replica of a data group. If there is none, Fetch opens the
+	// stream that Send writes on another node.
+	Replica func(group uint32) (*placement.Group, bool)
+	Fetch   func(ctx context.Context, group uint32) (io.ReadCloser, error)
 	// Barrier returns a log index of a group that covers everything confirmed so far.
 	Barrier func(ctx context.Context, group uint32) (uint64, error)
 	Now     func() time.Time
@@ -77,9 +83,6 @@ type Source struct {
 // Write creates a backup. After an error it removes the files it wrote.
 func (n *Source) Write(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
 	b := &job{ctx: ctx, node: n, fs: n.FS, order: order, dirs: map[string]bool{}}
-	if b.fs == nil {
-		b.fs = vfs.OS()
-	}
 	if err := b.prepare(); err != nil {
 		return b.report, err
 	}
@@ -177,53 +180,66 @@ func (b *job) run() error {
 	return writeManifest(b.fs, b.order.Dir, m)
 }
 
-// messages copies the data group. It exports the catalog after fixing the data group's
-// last index.
+// messages copies the data groups. It fixes their last indexes together, before any slow
+// copy, and exports the catalog afterwards: a leader can bring its group in line with a newer
+// catalog, but would drop the topics that an older one lacks.
 func (b *job) messages() error {
-	n := b.node
 	ctx, cancel := context.WithTimeout(b.ctx, backupBarrier)
 	defer cancel()
-	index, err := n.Barrier(ctx, datadir.DataGroup)
-	if err != nil {
+	if err := b.awaitCatalog(ctx); err != nil {
 		return err
 	}
-	data, err := n.Store.Backup(ctx, index)
-	if err != nil {
-		return err
-	}
-	defer data.Close()
-	b.manifest.Corrupt = data.Missing
-	if err := b.log(data); err != nil {
-		return err
-	}
-	if err := b.catalog(ctx); err != nil {
-		return err
-	}
-	b.manifest.Groups = append(b.manifest.Groups, backupGroup{datadir.DataGroup, data.Checkpoint.Index, data.Last, n.Store.Raft().Term()})
-	b.progress = progress{report: b.order.Progress}
-	for _, f := range data.Files {
-		size, err := b.fs.Size(f.Path)
-		if err != nil {
-			return err
+	var ids []uint32
+	b.node.Catalog.State().DataGroups(func(g *catalog.DataGroup) {
+		if g.Ready {
+			ids = append(ids, g.ID)
 		}
-		b.progress.total += size
+	})
+	replicas, errs := make([]replica, len(ids)), make([]error, len(ids))
+	var opening sync.WaitGroup
+	for i, id := range ids {
+		opening.Go(func() { replicas[i], errs[i] = b.open(ctx, id) })
 	}
-	for _, f := range data.Files {
-		if err := b.file(data, f); err != nil {
+	opening.Wait()
+	for i, r := range replicas {
+		if errs[i] == nil {
+			defer r.close()
+		}
+	}
+	if err := cmp.Or(errs...); err != nil {
+		return err
+	}
+	if err := b.log(ctx, ids, replicas); err != nil {
+		return err
+	}
+	b.progress = progress{report: b.order.Progress}
+	for i, r := range replicas {
+		h := r.header()
+		b.manifest.Groups = append(b.manifest.Groups, backupGroup{ids[i], h.Checkpoint, h.Last, h.Term})
+		b.manifest.Corrupt = append(b.manifest.Corrupt, h.Missing...)
+		b.progress.total += h.Bytes
+	}
+	for i, r := range replicas {
+		if err := r.copyFiles(b, datadir.GroupDir(ids[i])); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// catalog writes a checkpoint of the catalog.
-func (b *job) catalog(ctx context.Context) error {
-	n := b.node
-	index, err := n.Barrier(ctx, metasvc.CatalogGroup)
+// awaitCatalog waits until the local catalog has applied all confirmed changes.
+func (b *job) awaitCatalog(ctx context.Context) error {
+	index, err := b.node.Barrier(ctx, metasvc.CatalogGroup)
 	if err != nil {
 		return err
 	}
-	if err := n.Catalog.Raft().AwaitApplied(ctx, index); err != nil {
+	return b.node.Catalog.Raft().AwaitApplied(ctx, index)
+}
+
+// catalog writes a checkpoint of the catalog.
+func (b *job) catalog(ctx context.Context) error {
+	n := b.node
+	if err := b.awaitCatalog(ctx); err != nil {
 		return err
 	}
 	dir := path.Join(b.order.Dir, datadir.CatalogDir)
@@ -254,25 +270,31 @@ func (b *job) add(dir string) error {
 	return nil
 }
 
-// file links or copies a file of the placement group.
-func (b *job) file(data *placement.Backup, from placement.BackupFile) error {
-	f := backupFile{Name: path.Join(datadir.StoreDir, from.Name)}
+// target returns the path of a file of the backup and creates its directory.
+func (b *job) target(name string) (string, error) {
+	to := path.Join(b.order.Dir, name)
+	if b.dirs[path.Dir(name)] {
+		return to, nil
+	}
+	b.dirs[path.Dir(name)] = true
+	return to, b.fs.MkdirAll(path.Dir(to))
+}
+
+// file links or copies a file of a local replica to the group's directory dir.
+func (b *job) file(data *placement.Backup, from placement.BackupFile, dir string) error {
+	f := backupFile{Name: path.Join(dir, from.Name)}
 	switch err := data.Check(from, b.pace); {
 	case errors.Is(err, placement.ErrCorruptSegment):
 		b.manifest.Corrupt = append(b.manifest.Corrupt, path.Base(from.Name))
 	case err != nil:
 		return err
 	}
-	to := path.Join(b.order.Dir, f.Name)
-	if dir := path.Dir(f.Name); !b.dirs[dir] {
-		if err := b.fs.MkdirAll(path.Dir(to)); err != nil {
-			return err
-		}
-		b.dirs[dir] = true
+	to, err := b.target(f.Name)
+	if err != nil {
+		return err
 	}
 	sum := sha256.New()
 	var out vfs.File
-	var err error
 	linked := vfs.Link(b.fs, from.Path, to) == nil
 	if !linked {
 		if out, err = b.fs.Create(to); err != nil {
@@ -303,16 +325,16 @@ func (b *job) copy(name string, out vfs.File, sum hash.Hash) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	size, err := copyFrom(in, out, sum, &b.progress, b.pace)
+	size, err := copyFrom(io.NewSectionReader(in, 0, math.MaxInt64), out, sum, &b.progress, b.pace)
 	return size, errors.Join(err, in.Close())
 }
 
 // copyFrom hashes in and, if out is not nil, copies it with periodic syncs. pace may be
 // nil; it is called per chunk and aborts the copy by returning an error.
-func copyFrom(in, out vfs.File, sum hash.Hash, p *progress, pace func(bytes int) error) (size int64, err error) {
+func copyFrom(in io.Reader, out vfs.File, sum hash.Hash, p *progress, pace func(bytes int) error) (size int64, err error) {
 	buf, unsynced := make([]byte, backupChunk), 0
 	for {
-		n, err := in.ReadAt(buf, size)
+		n, err := in.Read(buf)
 		if n > 0 {
 			_, _ = sum.Write(buf[:n]) // never fails
 		}
@@ -363,16 +385,26 @@ func (b *job) pace(bytes int) error {
 // tailBatch is how many bytes of entries are appended to the log of a backup at once.
 const tailBatch = 1 << 20
 
-// log writes the backup's WAL: the data group's entries after its checkpoint, and both
-// groups' terms. It is not rate-limited, because the node cannot truncate its log
-// meanwhile.
-func (b *job) log(data *placement.Backup) (err error) {
+// log writes the backup's WAL: each data group's entries after its checkpoint, and all
+// groups' terms. It is not rate-limited, because the replicas cannot truncate their logs
+// meanwhile. It also exports the catalog.
+func (b *job) log(ctx context.Context, ids []uint32, replicas []replica) error {
 	dir := path.Join(b.order.Dir, datadir.WALDir)
 	w, err := wal.Open(b.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoPrecreate: true})
 	if err != nil {
 		return err
 	}
-	err = b.tail(w, data)
+	for i, r := range replicas {
+		if err == nil {
+			err = b.tail(w.Group(ids[i]), r)
+		}
+	}
+	if err == nil {
+		err = b.catalog(ctx)
+	}
+	if err == nil {
+		err = raftgroup.Begin(w.Group(metasvc.CatalogGroup), b.node.Catalog.Raft().Term())
+	}
 	if err = errors.Join(err, w.Close()); err != nil {
 		return err
 	}
@@ -383,30 +415,25 @@ func (b *job) log(data *placement.Backup) (err error) {
 	return b.add(datadir.WALDir)
 }
 
-func (b *job) tail(w *wal.WAL, data *placement.Backup) error {
-	n := b.node
-	err := errors.Join(raftgroup.Begin(w.Group(metasvc.CatalogGroup), n.Catalog.Raft().Term()),
-		raftgroup.Begin(w.Group(datadir.DataGroup), n.Store.Raft().Term()))
+func (b *job) tail(log *wal.Group, r replica) error {
+	err := raftgroup.Begin(log, r.header().Term)
 	if err != nil {
 		return err
 	}
 	var logs []*raft.Log
 	size := 0
 	flush := func() error {
-		err := w.Group(datadir.DataGroup).StoreLogs(logs)
+		err := log.StoreLogs(logs)
 		logs, size = nil, 0
 		return errors.Join(err, b.ctx.Err())
 	}
-	err = data.Entries(func(l *raft.Log) error {
+	err = r.entries(func(l *raft.Log) error {
 		logs = append(logs, l)
 		if size += len(l.Data); size < tailBatch {
 			return nil
 		}
 		return flush()
 	})
-	if errors.Is(err, raft.ErrLogNotFound) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the log was truncated during the backup; try again")
-	}
 	if err != nil {
 		return err
 	}

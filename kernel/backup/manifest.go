@@ -10,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,7 +38,7 @@ type backupManifest struct {
 	Node    string        `json:"node"`
 	Begun   time.Time     `json:"begun"`
 	Ended   time.Time     `json:"ended"`
-	Groups  []backupGroup `json:"groups"` // catalog, placement group
+	Groups  []backupGroup `json:"groups"` // the catalog and the data groups
 	Corrupt []string      `json:"corrupt,omitempty"`
 	Files   []backupFile  `json:"files"`
 }
@@ -101,7 +102,7 @@ func (m *backupManifest) check() error {
 		return fmt.Errorf("manifest format is %d, want %d", m.Format, manifestFormat)
 	case m.Data != datadir.FormatVersion:
 		return fmt.Errorf("%w: found %d, this program needs %d; the directory was not changed", datadir.ErrFormat, m.Data, datadir.FormatVersion)
-	case len(m.Groups) != 2 || len(m.Files) > maxBackupFiles:
+	case len(m.Groups) < 2 || len(m.Files) > maxBackupFiles:
 		return fmt.Errorf("invalid manifest with %d groups and %d files", len(m.Groups), len(m.Files))
 	}
 	for _, f := range m.Files {
@@ -117,9 +118,9 @@ func inDataDir(name string) bool {
 	if path.Clean(name) != name || strings.ContainsAny(name, "\\:\x00") {
 		return false
 	}
-	switch path.Dir(name) {
-	case datadir.WALDir, datadir.CatalogDir, path.Join(datadir.StoreDir, "checkpoints"), path.Join(datadir.StoreDir, "keys"), path.Join(datadir.StoreDir, "segments"):
-		return true
+	dir := path.Dir(name)
+	if _, ok := datadir.ParseGroupDir(path.Dir(dir)); ok {
+		return slices.Contains([]string{"checkpoints", "keys", "segments"}, path.Base(dir))
 	}
-	return false
+	return dir == datadir.WALDir || dir == datadir.CatalogDir
 }

@@ -134,7 +134,7 @@ func (r *restoreJob) file(f backupFile) error {
 		return errors.Join(fmt.Errorf("data directory: %w", err), in.Close())
 	}
 	sum := sha256.New()
-	size, err := copyFrom(in, out, sum, &r.progress, nil)
+	size, err := copyFrom(io.NewSectionReader(in, 0, math.MaxInt64), out, sum, &r.progress, nil)
 	if err == nil {
 		err = out.Sync()
 	}
@@ -157,19 +157,29 @@ func (r *restoreJob) invalid(err error) error {
 	return err
 }
 
-// isolate makes the node the only member of both groups.
+// isolate makes the node the only member of all groups.
 func (r *restoreJob) isolate(w *wal.WAL) error {
-	_, _, err := metasvc.Isolate(r.fs, path.Join(r.to, datadir.CatalogDir), w.Group(metasvc.CatalogGroup), r.node.RaftID())
-	if err != nil {
-		return r.invalid(err)
+	dir, log := path.Join(r.to, datadir.CatalogDir), w.Group(metasvc.CatalogGroup)
+	state, err := metasvc.Replay(r.fs, dir, log)
+	if err == nil {
+		err = metasvc.Isolate(r.fs, dir, log, state, r.node.RaftID())
 	}
-	store, err := checkpoint.Open(r.fs, path.Join(r.to, datadir.StoreDir, "checkpoints"))
+	for _, g := range r.manifest.Groups {
+		if err == nil && g.Group != metasvc.CatalogGroup {
+			err = r.isolateGroup(w.Group(g.Group), g)
+		}
+	}
+	return r.invalid(err)
+}
+
+func (r *restoreJob) isolateGroup(log *wal.Group, g backupGroup) error {
+	store, err := checkpoint.Open(r.fs, path.Join(r.to, datadir.GroupDir(g.Group), "checkpoints"))
 	if err != nil {
-		return r.invalid(err)
+		return err
 	}
 	meta, payload, err := store.Latest()
 	if err != nil {
-		return r.invalid(err)
+		return err
 	}
 	meta.Configuration = raftgroup.SoleConfiguration(r.node.RaftID())
 	err = store.Write(meta, func(w io.Writer) error {
@@ -177,13 +187,11 @@ func (r *restoreJob) isolate(w *wal.WAL) error {
 		return err
 	})
 	if err = errors.Join(err, payload.Close()); err != nil {
-		return r.invalid(err)
+		return err
 	}
-	last, _, _, err := raftgroup.End(w.Group(datadir.DataGroup), meta)
-	for _, g := range r.manifest.Groups {
-		if err == nil && g.Group == datadir.DataGroup && (g.Checkpoint != meta.Index || g.Last != last) {
-			err = fmt.Errorf("%w: checkpoint %d and log to %d, not %d and %d", raftgroup.ErrCorrupt, meta.Index, last, g.Checkpoint, g.Last)
-		}
+	last, _, _, err := raftgroup.End(log, meta)
+	if err == nil && (g.Checkpoint != meta.Index || g.Last != last) {
+		err = fmt.Errorf("%w: checkpoint %d and log to %d, not %d and %d", raftgroup.ErrCorrupt, meta.Index, last, g.Checkpoint, g.Last)
 	}
-	return r.invalid(err)
+	return err
 }

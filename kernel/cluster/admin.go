@@ -1,5 +1,19 @@
 package cluster
 
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
 // Remove removes a member permanently; its data directory cannot rejoin. It returns once
 // the node's replicas have moved and it has left every group. With force, it proceeds even if
 // no remaining reachable node has all data. It fails with CodePrecondition if the remaining

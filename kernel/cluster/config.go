@@ -4,12 +4,14 @@ import (
 	"context"
 	"io"
 	"net"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // Config configures a Node.
@@ -42,7 +44,7 @@ type Config struct {
 	// the number of replicas of each; 0 means 3. ReplaceAfter is how long a node may be
 	// unreachable before its replicas move; 0 means 5 minutes. The catalog leader's values apply.
 	DataGroups, ReplicationFactor int
-	ReplaceAfter time.Duration
+	ReplaceAfter                  time.Duration
 	// Leaders receives the leaders that peers report. The caller keeps it informed of the
 	// local replicas.
 	Leaders *Leaders

@@ -8,8 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -35,7 +37,7 @@ type peerStatus struct {
 	id      Identity  // the most recently seen process
 	info    *Info     // its last status; nil if none was received
 	at      time.Time // when info was received; zero once the peer is unreachable
-	seen time.Time // when a process that was not refused last reported
+	seen    time.Time // when a process that was not refused last reported
 	checked bool      // the process passed the rollback check
 	refused *Refusal  // the process failed the rollback check
 

@@ -10,9 +10,9 @@ import (
 	"unicode"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -27,7 +27,7 @@ const (
 	// A joining node sends heartbeats every joinHeartbeatInterval, for at most
 	// joinHeartbeatTime, because each step of the join waits for its status.
 	joinHeartbeatInterval = 100 * time.Millisecond
-	joinHeartbeatTime = 10 * time.Second
+	joinHeartbeatTime     = 10 * time.Second
 )
 
 // JoinResponse is the result of a successful join.
@@ -405,7 +405,6 @@ func (v *view) placed() bool {
 	}
 	return v.state.Revision() >= p.Revision
 }
-
 
 // Bootstrap guard. A node with an empty data directory and no seeds cannot tell a first
 // start from a lost disk. The members of an existing cluster keep dialing its address, so

@@ -1,5 +1,13 @@
 package cluster
 
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+)
+
 const (
 	// reachTime is how long a heartbeat counts as evidence of connectivity.
 	reachTime = 5 * heartbeatInterval / 2

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
@@ -89,7 +90,6 @@ func (t *Leaders) report(raftID string, groups []*GroupInfo) {
 		}
 	}
 }
-
 
 func (t *Leaders) setLocked(group uint32, g groupLeader) {
 	if g.current() != t.groups[group].current() {

@@ -6,8 +6,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/transport"
@@ -72,7 +74,6 @@ func (n *Node) fresh(raftID string) *Info {
 func (n *Node) reachable() []peer {
 	return slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil })
 }
-
 
 func (n *Node) sharedSecret() []byte {
 	if s := n.secret.Load(); s != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -48,13 +49,13 @@ type Node struct {
 	sends        sync.WaitGroup
 	stall        time.Duration // segmentStall
 
-	replicasMu sync.Mutex // serializes changes of replicas
-	planning sync.Mutex // serializes changes of the catalog's data groups
-	placed atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
-	joined atomic.Bool // this process was admitted by Join
-	stopping atomic.Bool // see Resign
-	infoMu sync.Mutex // keeps statuses in sequence
-	sequence uint64
+	replicasMu sync.Mutex                       // serializes changes of replicas
+	planning   sync.Mutex                       // serializes changes of the catalog's data groups
+	placed     atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
+	joined     atomic.Bool                      // this process was admitted by Join
+	stopping   atomic.Bool                      // see Resign
+	infoMu     sync.Mutex                       // keeps statuses in sequence
+	sequence   uint64
 
 	replacing   sync.Mutex    // serializes the replacement of former members
 	lastLogTime sync.Map      // time of the last logged problem, by Raft ID

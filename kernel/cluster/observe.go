@@ -1,5 +1,12 @@
 package cluster
 
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/metasvc/beat"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
 // leaderOf returns this node's view of a group's leader, or the zero value if the leader
 // is changing.
 func leaderOf(g *Group, self string) leader {

@@ -1,5 +1,16 @@
 package cluster
 
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
 const (
 	// operatePause is the delay between attempts of an operation.
 	operatePause = 300 * time.Millisecond

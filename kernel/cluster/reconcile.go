@@ -1,5 +1,17 @@
 package cluster
 
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/beat"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+)
+
 const (
 	// reconcileEvery is the interval between reconciliations, unless one is triggered.
 	reconcileEvery = 200 * time.Millisecond

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -16,7 +17,6 @@ type Former struct {
 	Incarnation string `json:"incarnation"`
 	Cluster     string `json:"cluster"`
 }
-
 
 // replace removes a rejoining node's former identity through an ordinary membership
 // change, which needs a quorum of the remaining members. It returns nil if there is

@@ -107,7 +107,6 @@ const maxLag = 1000
 // current term.
 func (p *watermark) near(term, last uint64) bool { return p.in == term && p.index+maxLag >= last }
 
-
 // behind lists the lagging members of a group that this node leads.
 func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []string) {
 	term, last, self := g.Term(), g.LastIndex(), w.node.Self().Raft

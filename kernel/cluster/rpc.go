@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -15,7 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	grpcpeer "google.golang.org/grpc/peer"
 
-	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -27,16 +26,6 @@ const (
 	// for a dead node.
 	keepaliveTime = 10 * time.Second
 )
-
-
-
-
-
-
-
-
-
-
 
 // handshakeCredentials exposes the identity from a connection's hello to gRPC.
 type handshakeCredentials struct{}

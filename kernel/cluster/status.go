@@ -1,5 +1,16 @@
 package cluster
 
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
 // askTime is the timeout for polling the status of all members.
 const askTime = time.Second
 

@@ -13,7 +13,6 @@ import (
 	"io"
 	"io/fs"
 	"path"
-	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -63,7 +62,7 @@ const (
 	maxNodeFile  = 4096
 )
 
-// raftID is the node's name in its Raft groups.
+// RaftID returns the node's name in its Raft groups.
 func (n *Identity) RaftID() string { return cmp.Or(n.Raft, n.Node) }
 
 // Joined reports whether the node joined its cluster rather than bootstrapped it.
@@ -86,7 +85,7 @@ func Open(fsys vfs.FS, dir, want string, join bool) (n Identity, lock io.Closer,
 	return n, lock, nil
 }
 
-// identify reads the node file, or writes it in a directory that is empty.
+// LoadIdentity reads the node file, or writes it in a directory that is empty.
 func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (n Identity, err error) {
 	f, err := fsys.Open(path.Join(dir, NodeFileName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -138,17 +137,30 @@ func (n *Identity) Bootstrap() {
 	}
 }
 
-// Subdirectories of a data directory, in order of creation.
+// Subdirectories of a data directory; see also GroupDir.
 const (
 	WALDir     = "wal"
 	KVDir      = "kv"
 	CatalogDir = "catalog"
-	StoreDir   = "placement-1"
 )
+
+// subdirs returns the subdirectories that hold replicated data, starting with the WAL's.
+func subdirs(fsys vfs.FS, dir string) ([]string, error) {
+	subs := []string{WALDir, CatalogDir}
+	ids, err := groupDirs(fsys, dir)
+	for _, id := range ids {
+		subs = append(subs, GroupDir(id))
+	}
+	return subs, err
+}
 
 // Unused returns an error if a directory without node.json contains node data.
 func Unused(fsys vfs.FS, dir string) error {
-	for _, sub := range []string{WALDir, CatalogDir, StoreDir, KVDir} {
+	subs, err := subdirs(fsys, dir)
+	if err != nil {
+		return err
+	}
+	for _, sub := range append(subs, KVDir) {
 		if _, err := fsys.List(path.Join(dir, sub)); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(fmt.Errorf("%w: %s is missing, but %s exists", ErrIncomplete, NodeFileName, sub), err)
 		}
@@ -159,28 +171,37 @@ func Unused(fsys vfs.FS, dir string) error {
 // OpenLog opens the WAL of a locked directory. It creates one only if the directory was
 // never used.
 func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, error) {
-	opts.MustExist = n.Used
-	for _, sub := range []string{CatalogDir, path.Join(StoreDir, "checkpoints"), path.Join(StoreDir, "segments")} {
-		names, err := fsys.List(path.Join(dir, sub))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("data directory: %w", err)
-		}
-		opts.MustExist = opts.MustExist || len(names) > 0
+	names, err := fsys.List(path.Join(dir, CatalogDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	opts.MustExist = n.Used || len(names) > 0
+	ids, err := groupDirs(fsys, dir)
+	for _, id := range ids {
+		files, ferr := hasFiles(fsys, dir, id)
+		opts.MustExist, err = opts.MustExist || files, errors.Join(err, ferr)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	log, err := wal.Open(fsys, path.Join(dir, WALDir), opts)
 	if errors.Is(err, wal.ErrMissing) {
 		return nil, fmt.Errorf("%s: %w: the write-ahead log, which holds confirmed messages, is missing: %w", dir, ErrIncomplete, err)
 	}
-	if err != nil || n.Used {
-		return log, err
+	if err != nil {
+		return nil, err
 	}
-	n.Used = true
-	if err := WriteIdentity(fsys, dir, n); err != nil {
+	if err = finishDrops(fsys, dir, log); err == nil && !n.Used {
+		n.Used = true
+		err = WriteIdentity(fsys, dir, n)
+	}
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", dir, err), log.Close())
 	}
 	return log, nil
 }
 
+// WriteIdentity atomically replaces node.json.
 func WriteIdentity(fsys vfs.FS, dir string, n Identity) error {
 	data, err := json.Marshal(n)
 	if err != nil {
@@ -211,9 +232,6 @@ func newClusterID() string {
 	return base64.RawURLEncoding.EncodeToString(id[:])
 }
 
-// DataGroup is the Raft group ID of the durable data group.
-const DataGroup = 1
-
 // Lock takes the exclusive lock on an existing data directory. The error matches
 // ErrLocked if another process holds it.
 func Lock(fsys vfs.FS, dir string) (io.Closer, error) {
@@ -243,8 +261,3 @@ func LogUnit(fsys vfs.FS, dir string) int64 {
 	}
 	return min(max(capacity/logUnits, minLogUnit), MaxLogUnit)
 }
-
-// GroupDir returns the subdirectory of a data group's replica.
-func GroupDir(id uint32) string { return groupDirPrefix + strconv.FormatUint(uint64(id), 10) }
-
-const groupDirPrefix = "placement-"

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"time"
@@ -28,14 +29,15 @@ type NewCluster struct {
 	Cluster  string // new cluster ID
 	Former   string // previous cluster ID
 	Others   []string
-	Catalog  uint64 // last index of the catalog log
-	Messages uint64 // last index of the data log
-	Lacks    []Finding
+	Catalog  uint64    // last index of the catalog log
+	Messages uint64    // sum of the last indexes of the data groups' logs
+	Lacks    []Finding // segments and data groups that only other nodes had
 }
 
 // ForceNewCluster makes a stopped node the only member of a new cluster, keeping its
 // log. Data held only by other nodes is lost. With accept, corrupt data is first
-// discarded as by Recover. It can be retried after an error or crash; the node does not
+// discarded as by Recover, and data groups without a replica on this node restart empty.
+// It can be retried after an error or crash; the node does not
 // serve clients in between. Errors match ErrSingleNode, ErrLocked or ErrIncomplete, or
 // report corruption.
 func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCluster, error) {
@@ -55,7 +57,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 		out.Recovery = r.out
 	}
 	if err == nil {
-		err = out.isolate(fsys, dir)
+		err = out.isolate(fsys, dir, accept)
 	}
 	switch {
 	case err == nil:
@@ -67,7 +69,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	return out, errors.Join(err, lock.Close())
 }
 
-func (out *NewCluster) isolate(fsys vfs.FS, dir string) error {
+func (out *NewCluster) isolate(fsys vfs.FS, dir string, accept bool) error {
 	f, err := fsys.Open(path.Join(dir, NodeFileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %s is missing", ErrIncomplete, NodeFileName)
@@ -89,25 +91,28 @@ func (out *NewCluster) isolate(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(out.rewrite(fsys, dir, file, w), w.Close())
+	return errors.Join(out.rewrite(fsys, dir, file, w, accept), w.Close())
 }
 
-// rewrite changes the identity first and then the Raft configurations. A node with the
-// new cluster ID and the old members cannot become leader.
-func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL) error {
-	in, err := placement.Inspect(fsys, path.Join(dir, StoreDir), path.Join(dir, StoreDir, "segments"))
+// rewrite changes the identity first and then the Raft configurations, the catalog's last. A
+// node with the new cluster ID and the old members cannot become leader.
+func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL, accept bool) error {
+	if err := finishDrops(fsys, dir, w); err != nil {
+		return err
+	}
+	catalogDir, catalogLog := path.Join(dir, CatalogDir), w.Group(metasvc.CatalogGroup)
+	state, err := metasvc.Replay(fsys, catalogDir, catalogLog)
 	if err != nil {
 		return err
 	}
-	data, err := newestCheckpoint(fsys, path.Join(dir, StoreDir, "checkpoints"))
-	if err != nil {
+	if _, out.Catalog, err = out.inspect(fsys, catalogDir, catalogLog, file); err != nil {
 		return err
 	}
-	meta, err := newestCheckpoint(fsys, path.Join(dir, CatalogDir))
-	if err != nil {
-		return err
+	if out.Catalog == 0 {
+		return fmt.Errorf("%w: no data for the %s", ErrIncomplete, groupName(metasvc.CatalogGroup))
 	}
-	if err := out.inspect(w, file, map[uint32]checkpoint.Meta{metasvc.CatalogGroup: meta, DataGroup: data}); err != nil {
+	kept, err := out.inspectGroups(fsys, dir, file, w, state, accept)
+	if err != nil {
 		return err
 	}
 	out.Node, out.Former = file.Node, file.Cluster
@@ -117,56 +122,85 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 	if err := WriteIdentity(fsys, dir, file); err != nil {
 		return err
 	}
-	state, last, err := metasvc.Isolate(fsys, path.Join(dir, CatalogDir), w.Group(metasvc.CatalogGroup), file.RaftID())
+	stored, err := groupDirs(fsys, dir)
 	if err != nil {
 		return err
 	}
-	out.Catalog = last
-	out.recordBadSegments(dir, in.Segments, state)
-	if out.Messages, _, _, err = raftgroup.End(w.Group(DataGroup), data); err != nil {
-		return err
+	for _, id := range append(stored, w.Groups()...) {
+		if _, ok := kept[id]; !ok && id != metasvc.CatalogGroup {
+			err = errors.Join(err, eraseGroup(fsys, dir, w.Group(id)))
+		}
 	}
-	if _, err := raftgroup.Isolate(w.Group(DataGroup), data, file.RaftID()); err != nil {
+	for _, id := range slices.Sorted(maps.Keys(kept)) {
+		if err == nil {
+			_, err = raftgroup.Isolate(w.Group(id), kept[id], file.RaftID())
+		}
+	}
+	if err == nil {
+		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID())
+	}
+	if err != nil {
 		return err
 	}
 	return cluster.Forget(fsys, dir)
 }
 
-// inspect lists the other members and checks that both groups can start from local data.
-func (out *NewCluster) inspect(w *wal.WAL, file Identity, newest map[uint32]checkpoint.Meta) error {
-	for _, group := range []uint32{metasvc.CatalogGroup, DataGroup} {
-		g := w.Group(group)
-		last, _, _, err := raftgroup.End(g, newest[group])
+// inspectGroups returns the newest checkpoint of each ready data group that this node has, and
+// records what it lacks.
+func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wal.WAL, state *catalog.State, accept bool) (map[uint32]checkpoint.Meta, error) {
+	var ready, missing []uint32
+	state.DataGroups(func(g *catalog.DataGroup) {
+		if g.Ready {
+			ready = append(ready, g.ID)
+		}
+	})
+	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
+	for _, id := range ready {
+		home := path.Join(dir, GroupDir(id))
+		in, err := placement.Inspect(fsys, home, path.Join(home, "segments"))
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if last == 0 {
-			return fmt.Errorf("%w: no data for the %s", ErrIncomplete, groupNames[group])
+		newest, last, err := out.inspect(fsys, path.Join(home, "checkpoints"), w.Group(id), file)
+		switch {
+		case err != nil:
+			return nil, err
+		case last == 0:
+			missing = append(missing, id)
+			lacks.found(home, "this node has no replica of the group", groupName(id)+": everything")
+		default:
+			kept[id], out.Messages = newest, out.Messages+last
 		}
-		names, err := raftgroup.Members(g, newest[group])
-		if err != nil {
-			return err
-		}
-		for _, name := range names {
-			if name != file.RaftID() && !slices.Contains(out.Others, name) {
-				out.Others = append(out.Others, name)
-			}
+		for _, s := range in.Segments { // they can no longer be fetched from a peer
+			lacks.found(s.File, s.Err.Error(), lostIn(s, state))
 		}
 	}
-	if len(out.Others) == 0 {
-		return ErrSingleNode
+	out.Lacks = lacks.out.Findings
+	switch {
+	case len(out.Others) == 0:
+		return nil, ErrSingleNode
+	case len(missing) > 0 && !accept:
+		return nil, fmt.Errorf("%w: this node has no replica of the data groups %v, whose queues and topics would restart empty", ErrIncomplete, missing)
 	}
-	return nil
+	return kept, nil
 }
 
-// recordBadSegments lists missing or corrupt segments, which can no longer be fetched
-// from a peer.
-func (out *NewCluster) recordBadSegments(dir string, bad []placement.BadSegment, names *catalog.State) {
-	r := &recovery{dir: dir, work: dir}
-	for _, s := range bad {
-		r.found(s.File, s.Err.Error(), lostIn(s, names))
+// inspect adds the other members of a group to Others, and returns its newest checkpoint and
+// its last index.
+func (out *NewCluster) inspect(fsys vfs.FS, checkpoints string, log *wal.Group, file Identity) (newest checkpoint.Meta, last uint64, err error) {
+	if newest, err = newestCheckpoint(fsys, checkpoints); err != nil {
+		return newest, 0, err
 	}
-	out.Lacks = r.out.Findings
+	if last, _, _, err = raftgroup.End(log, newest); err != nil {
+		return newest, 0, err
+	}
+	names, err := raftgroup.Members(log, newest)
+	for _, name := range names {
+		if name != file.RaftID() && !slices.Contains(out.Others, name) {
+			out.Others = append(out.Others, name)
+		}
+	}
+	return newest, last, err
 }
 
 // newestCheckpoint returns the newest intact checkpoint of a stopped group.

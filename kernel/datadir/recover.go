@@ -63,13 +63,14 @@ type Finding struct {
 
 // recovery is the state of Recover.
 type recovery struct {
-	fs   vfs.FS
-	dir  string // data directory
-	work string // where the log and the checkpoints are worked on
-	node string
-	now  time.Time
-	out  Recovery
-	wal  *wal.WAL
+	fs     vfs.FS
+	dir    string // data directory
+	work   string // where the log and the checkpoints are worked on
+	node   string
+	now    time.Time
+	out    Recovery
+	wal    *wal.WAL
+	groups []uint32 // the data groups to check
 }
 
 // Recover checks the data directory of a stopped single node. With accept it makes the
@@ -108,6 +109,9 @@ func (r *recovery) dryRun() error {
 	if err := removeAll(r.fs, r.work); err != nil {
 		return err
 	}
+	if err := r.listGroups(); err != nil {
+		return err
+	}
 	for _, sub := range r.parts() {
 		if err := copyDir(r.fs, path.Join(r.dir, sub), path.Join(r.work, sub)); err != nil {
 			return fmt.Errorf("copy %s: %w", sub, err)
@@ -117,9 +121,24 @@ func (r *recovery) dryRun() error {
 	return errors.Join(err, removeAll(r.fs, r.work))
 }
 
+// listGroups finds the data groups, except those that are being deleted.
+func (r *recovery) listGroups() error {
+	ids, err := groupDirs(r.fs, r.dir)
+	drops, derr := groupsWithSuffix(r.fs, r.dir, dropSuffix)
+	if len(ids) == 0 && len(cluster.Others(r.fs, r.dir)) == 0 {
+		ids = []uint32{catalog.FirstDataGroup}
+	}
+	r.groups = slices.DeleteFunc(ids, func(id uint32) bool { return slices.Contains(drops, id) })
+	return errors.Join(err, derr)
+}
+
 // parts are the directories that are worked on.
 func (r *recovery) parts() []string {
-	return []string{WALDir, CatalogDir, path.Join(StoreDir, "checkpoints"), path.Join(StoreDir, "keys")}
+	list := []string{WALDir, CatalogDir}
+	for _, id := range r.groups {
+		list = append(list, path.Join(GroupDir(id), "checkpoints"), path.Join(GroupDir(id), "keys"))
+	}
+	return list
 }
 
 // repair saves copies of all files it may change, then repairs the originals.
@@ -150,20 +169,25 @@ func (r *recovery) run() error {
 	if err != nil {
 		return err
 	}
-	dir := path.Join(r.work, StoreDir)
-	in, err := placement.Inspect(r.fs, dir, path.Join(r.dir, StoreDir, "segments"))
-	if err != nil {
-		return err
+	base, found := map[uint32]uint64{metasvc.CatalogGroup: meta.index}, map[uint32]*placement.Inspection{}
+	for _, id := range r.groups {
+		in, err := placement.Inspect(r.fs, path.Join(r.work, GroupDir(id)), path.Join(r.dir, GroupDir(id), "segments"))
+		if err != nil {
+			return err
+		}
+		base[id], found[id] = in.Index, in
 	}
-	if err := r.log(map[uint32]uint64{metasvc.CatalogGroup: meta.index, DataGroup: in.Index}); err != nil {
+	if err := r.log(base); err != nil {
 		return err
 	}
 	err = r.reconcile(metasvc.CatalogGroup, meta.index, path.Join(r.work, CatalogDir), meta.aside)
-	if err == nil {
-		err = r.reconcile(DataGroup, in.Index, dir, in.Aside)
-	}
-	if err == nil {
-		err = r.segments(in.Segments, meta.state)
+	for _, id := range r.groups {
+		if err == nil {
+			err = r.reconcile(id, base[id], path.Join(r.work, GroupDir(id)), found[id].Aside)
+		}
+		if err == nil {
+			err = r.segments(id, found[id].Segments, meta.state)
+		}
 	}
 	return errors.Join(err, r.wal.Close())
 }
@@ -206,7 +230,7 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 		}
 		var lost []string
 		for _, g := range loss.Groups {
-			lost = append(lost, fmt.Sprintf("%s: entries %d to %d of the log", groupNames[g.Group], g.Last+1, g.Seen))
+			lost = append(lost, fmt.Sprintf("%s: entries %d to %d of the log", groupName(g.Group), g.Last+1, g.Seen))
 		}
 		if len(lost) == 0 {
 			lost = append(lost, "any entries in the corrupt range")
@@ -218,9 +242,6 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 	r.wal, err = wal.Open(r.fs, dir, opts)
 	return err
 }
-
-// groupNames describes the Raft groups in reports.
-var groupNames = map[uint32]string{metasvc.CatalogGroup: "catalog (topics, queues, bindings, users)", DataGroup: "messages and sessions"}
 
 // metadata is the content of the catalog's checkpoints.
 type metadata struct {
@@ -255,7 +276,7 @@ func (r *recovery) catalog() (metadata, error) {
 // reconcile checks that a group's log continues from its checkpoint and repairs it if
 // not.
 func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []error) error {
-	g, name := r.wal.Group(group), groupNames[group]
+	g, name := r.wal.Group(group), groupName(group)
 	first, err := g.FirstIndex()
 	if err != nil {
 		return err
@@ -327,11 +348,11 @@ func (r *recovery) takeOut(dir string) error {
 }
 
 // segments reports the records lost in corrupt segments and moves unusable files aside.
-func (r *recovery) segments(bad []placement.BadSegment, names *catalog.State) error {
+func (r *recovery) segments(id uint32, bad []placement.BadSegment, names *catalog.State) error {
 	for _, s := range bad {
 		r.found(s.File, s.Err.Error(), lostIn(s, names))
 		if s.Gone && r.work == r.dir && !errors.Is(s.Err, fs.ErrNotExist) {
-			to := path.Join(r.out.Aside, StoreDir, "segments")
+			to := path.Join(r.out.Aside, GroupDir(id), "segments")
 			if err := errors.Join(r.fs.MkdirAll(to), r.fs.Rename(s.File, path.Join(to, path.Base(s.File))), r.fs.SyncDir(to), r.fs.SyncDir(path.Dir(s.File))); err != nil {
 				return err
 			}

@@ -69,7 +69,7 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 	return nil
 }
 
-// readRejoin returns nil if there is no file.
+// ReadRejoin returns nil if there is no file.
 func ReadRejoin(fsys vfs.FS, dir string) (*Rejoin, error) {
 	f, err := fsys.Open(path.Join(dir, RejoinName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -109,12 +109,20 @@ func (r *Rejoin) Complete(fsys vfs.FS, dir string, file Identity) error {
 	if err := copyFile(fsys, path.Join(dir, NodeFileName), path.Join(aside, NodeFileName)); err != nil {
 		return fmt.Errorf("quarantine corrupt data: %w", err)
 	}
-	for _, sub := range []string{WALDir, CatalogDir, StoreDir} { // the WAL first: the node cannot start without it
+	subs, err := subdirs(fsys, dir)
+	if err != nil {
+		return err
+	}
+	for _, sub := range subs { // the WAL first: the node cannot start without it
 		if err := moveTree(fsys, path.Join(dir, sub), path.Join(aside, sub)); err != nil {
 			return fmt.Errorf("quarantine corrupt data: %w", err)
 		}
 	}
-	if err := fsys.SyncDir(aside); err != nil {
+	drops, err := groupsWithSuffix(fsys, dir, dropSuffix)
+	for _, id := range drops { // they belong to the former identity
+		err = errors.Join(err, fsys.Remove(path.Join(dir, GroupDir(id)+dropSuffix)))
+	}
+	if err = errors.Join(err, fsys.SyncDir(aside)); err != nil {
 		return err
 	}
 	if err := WriteIdentity(fsys, dir, file); err != nil {

@@ -1,10 +1,10 @@
 package node
 
 import (
+	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/alarm"
-	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/metasvc/beat"
 )
 
@@ -19,18 +19,20 @@ func (n *Node) slowOnDisk() bool {
 
 // CurrentAlarms returns this node's alarms with up-to-date figures.
 func (n *Node) CurrentAlarms() *alarm.Snapshot {
-	return n.Alarms.Current(n.Replicas()[0].Store.Disk)
+	return n.Alarms.Current(n.disk)
 }
 
-// watchAlarms maintains the memory and replica alarms until the node closes.
+// watchAlarms maintains the memory alarm and those for other nodes' disks until the node closes.
 func (n *Node) watchAlarms() {
 	memory := alarm.NewMemoryGauge(n.cfg.MemoryBytes)
 	tick := beat.NewTicker(alarm.MemoryInterval)
 	defer tick.Stop()
-	for i := 0; ; i++ {
+	for {
 		memory.Check(n.Alarms)
-		if i%10 == 0 {
-			n.Alarms.SetReplicas(shortOfReplicas(n.Members(), n.lowOnDisk()))
+		if n.Cluster != nil {
+			s := n.Cluster.DiskShortage()
+			n.Alarms.SetLowLeader(s.Leader)
+			n.Alarms.SetReplicas(s.Voters > 0, s.Short, s.Voters)
 		}
 		select {
 		case <-tick.C:
@@ -40,29 +42,44 @@ func (n *Node) watchAlarms() {
 	}
 }
 
-// shortOfReplicas reports whether the reachable voters with free disk space are fewer
-// than a quorum. At least one must be low on disk: unreachable peers alone may mean that
-// this node stalled and no longer leads.
-func shortOfReplicas(members []cluster.Member, selfLow bool) (on bool, short, voters int) {
-	full := 0
-	for _, m := range members {
-		if m.Learner {
-			continue
-		}
-		voters++
-		low := m.Low
-		if m.Self {
-			low = selfLow
-		}
-		if low {
-			full++
-		}
-		if low || !m.Self && !m.Reachable {
-			short++
-		}
+// lowOnDisk returns the disk status reported to peers.
+func (n *Node) lowOnDisk() bool { return n.Alarms.Load().LowDisk.On }
+
+// disk returns the free bytes of the data directory's volume and the alarm threshold.
+func (n *Node) disk() (free, floor int64) {
+	if list := n.Replicas(); len(list) > 0 {
+		return list[0].Store.Disk()
 	}
-	return full > 0 && voters > 1 && voters-short <= voters/2, short, voters
+	_, _, free = n.DiskUsage()
+	return max(free, 0), 0
 }
 
-// lowOnDisk returns the disk status reported to peers.
-func (n *Node) lowOnDisk() bool { return n.Alarms.Load().Disk.On }
+// diskState combines the replicas' reports into the node's disk alarm.
+type diskState struct {
+	mu          sync.Mutex
+	low, leads  map[uint32]bool // sets of group IDs
+	free, floor int64           // from the last report
+}
+
+// updateDisk changes the disk state and publishes the result.
+func (n *Node) updateDisk(change func(*diskState)) {
+	d := &n.diskState
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.low == nil {
+		d.low, d.leads = map[uint32]bool{}, map[uint32]bool{}
+	}
+	change(d)
+	if len(d.low) > 0 || n.lowOnDisk() {
+		n.Alarms.SetDisk(len(d.low) > 0, len(d.leads) > 0, d.free, d.floor)
+	}
+}
+
+// include adds a group to a set or removes it.
+func include(set map[uint32]bool, group uint32, in bool) {
+	if in {
+		set[group] = true
+	} else {
+		delete(set, group)
+	}
+}

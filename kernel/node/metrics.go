@@ -6,7 +6,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
@@ -15,7 +14,6 @@ import (
 type replicaCollector struct{ n *Node }
 
 var (
-	descIsLeader        = newDesc("cluster_is_leader", "1 if this node leads the catalog.")
 	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
 	descLeads           = newDesc("raft_leader", "1 while this node leads the group.", "group")
 	descTerm            = newDesc("raft_term", "Term of the group.", "group")
@@ -23,12 +21,12 @@ var (
 	descApplied         = newDesc("raft_applied_index", "Raft applied index of the group on this node.", "group")
 	descLogBytes        = newDesc("raft_log_bytes", "Size of the group's Raft log in bytes.", "group")
 	descVoters          = newDesc("raft_voters", "Number of voters in the group.", "group")
-	descFullyReplicated = newDesc("replica_fully_replicated", "1 if this replica has every segment file.")
-	descPulled          = newDesc("replica_segments_pulled_total", "Segments fetched from other nodes.")
-	descPulledB         = newDesc("replica_pulled_bytes_total", "Segment bytes fetched from other nodes.")
-	descLapses          = newDesc("lease_lapses_total", "How often deliveries have waited for the leader's lease.")
+	descFullyReplicated = newDesc("replica_fully_replicated", "1 if this replica has every segment file.", "group")
+	descPulled          = newDesc("replica_segments_pulled_total", "Segments fetched from other nodes.", "group")
+	descPulledB         = newDesc("replica_pulled_bytes_total", "Segment bytes fetched from other nodes.", "group")
+	descLapses          = newDesc("lease_lapses_total", "How often deliveries have waited for the leader's lease.", "group")
 	descExpiry          = newDesc("cluster_certificate_expiry_timestamp_seconds", "Expiry time of the node's cluster certificate.")
-	descAlarm           = newDesc("alarm", "1 while the resource alarm is on. Alarms on the leader block publishers.", "resource")
+	descAlarm           = newDesc("alarm", "1 while the resource alarm is on.", "resource")
 	descRaised          = newDesc("alarms_total", "Number of times the resource alarm was raised.", "resource")
 	descDiskFree        = newDesc("disk_free_bytes", "Free bytes of the volume of the data directory.")
 	descSyncs           = newDesc("wal_syncs_total", "Syncs of the write-ahead log.")
@@ -36,12 +34,12 @@ var (
 	descWALBytes        = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
 	descWALFiles        = newDesc("wal_files", "Files of the write-ahead log.")
 	descDiscards        = newDesc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
-	descRebased         = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.")
+	descRebased         = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.", "group")
 )
 
 // Describe implements prometheus.Collector.
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descIsLeader, descMembers, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
+	for _, d := range []*prometheus.Desc{descMembers, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
 		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
@@ -67,20 +65,14 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descAlarm, flag(on), resource)
 		ch <- prometheus.MustNewConstMetric(descRaised, prometheus.CounterValue, float64(raised), resource)
 	})
-	free, _ := n.Replicas()[0].Store.Disk()
+	free, _ := n.disk()
 	gauge(descDiskFree, float64(free))
-	gauge(descIsLeader, flag(n.Catalog.Raft().Leadership().Leader))
-	gauge(descFullyReplicated, flag(n.Replicas()[0].Store.FullyReplicated()))
 	if n.Cluster != nil {
 		if until, ok := n.Cluster.CertificateExpiry(); ok {
 			gauge(descExpiry, float64(until.Unix()))
 		}
 	}
 	n.collectWAL(ch)
-	m := n.Replicas()[0].Store.Metrics()
-	for d, v := range map[*prometheus.Desc]uint64{descPulled: m.Repair.Pulled.Load(), descPulledB: m.Repair.PulledBytes.Load(), descRebased: m.Repair.Rebased.Load(), descLapses: m.Lapses.Load()} {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
-	}
 	reachable, missing := 0, 0
 	for _, m := range n.Members() {
 		if m.Reachable {
@@ -91,18 +83,27 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge(descMembers, float64(reachable), "reachable")
 	gauge(descMembers, float64(missing), "missing")
-	for _, g := range []struct {
-		id   int
-		raft *raftgroup.Group
-	}{{metasvc.CatalogGroup, n.Catalog.Raft()}, {datadir.DataGroup, n.Replicas()[0].Store.Raft()}} {
-		id, stats := strconv.Itoa(g.id), g.raft.Stats()
-		leads, _ := g.raft.Leader()
-		gauge(descLeads, flag(leads), id)
-		gauge(descTerm, float64(stats.Term), id)
-		gauge(descCommitAt, float64(stats.CommitIndex), id)
-		gauge(descApplied, float64(stats.AppliedIndex), id)
-		gauge(descLogBytes, float64(stats.LogBytes), id)
-		gauge(descVoters, float64(Voters(g.raft)), id)
+	collectRaft(ch, strconv.Itoa(metasvc.CatalogGroup), n.Catalog.Raft())
+	for _, r := range n.Replicas() {
+		id, m := strconv.Itoa(int(r.ID)), r.Store.Metrics()
+		collectRaft(ch, id, r.Store.Raft())
+		gauge(descFullyReplicated, flag(r.Store.FullyReplicated()), id)
+		for d, v := range map[*prometheus.Desc]uint64{descPulled: m.Repair.Pulled.Load(), descPulledB: m.Repair.PulledBytes.Load(), descRebased: m.Repair.Rebased.Load(), descLapses: m.Lapses.Load()} {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), id)
+		}
+	}
+}
+
+// collectRaft exports the Raft state of one replica.
+func collectRaft(ch chan<- prometheus.Metric, id string, g *raftgroup.Group) {
+	stats, voters := g.Stats(), 0.0
+	leads, _ := g.Leader()
+	for _, s := range g.Servers() {
+		voters += flag(!s.Learner)
+	}
+	for d, v := range map[*prometheus.Desc]float64{descLeads: flag(leads), descTerm: float64(stats.Term), descCommitAt: float64(stats.CommitIndex),
+		descApplied: float64(stats.AppliedIndex), descLogBytes: float64(stats.LogBytes), descVoters: voters} {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, id)
 	}
 }
 

@@ -108,9 +108,11 @@ type Node struct {
 	Discards *kernel.Discards
 
 	resources
-	replicas atomic.Pointer[[]Replica]
-	walRef   atomic.Pointer[wal.WAL] // same as WAL, but safe to read during Open
-	leaders  cluster.Leaders
+	replicas  atomic.Pointer[[]Replica]
+	walRef    atomic.Pointer[wal.WAL] // same as WAL, but safe to read during Open
+	leaders   cluster.Leaders
+	budget    placement.NodeBudget
+	diskState diskState
 
 	started    atomic.Bool
 	gate       chan struct{} // closed by Start, or when the replicas close
@@ -249,9 +251,9 @@ func (n *Node) Close() error {
 	return nil
 }
 
-// Backup copies this node's replicas to a directory while clients keep running. The copy
-// contains everything confirmed before the call. Messages are captured before the
-// catalog, because startup can reconcile a catalog that is newer than the data.
+// Backup copies the catalog and all data groups to a directory while clients keep running,
+// fetching the groups that have no replica on this node. The copy contains everything
+// confirmed before the call, and is consistent within each group.
 //
 // Errors: CodePrecondition (directory not empty), CodeInvalid, CodeLimit (a backup is
 // running), CodePressure, CodeUnavailable. Partial output is removed.
@@ -264,8 +266,8 @@ func (n *Node) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.B
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	source := &backup.Source{
-		FS: n.cfg.FS, DataDir: n.cfg.DataDir, Version: n.cfg.Version, Identity: n.Identity,
-		Catalog: n.Catalog, Store: n.Replicas()[0].Store, Barrier: n.barrier, Now: n.now, Log: n.log,
+		FS: n.fs, DataDir: n.cfg.DataDir, Version: n.cfg.Version, Identity: n.Identity,
+		Catalog: n.Catalog, Replica: n.Replica, Fetch: n.fetchBackup, Barrier: n.barrier, Now: n.now, Log: n.log,
 	}
 	return source.Write(ctx, order)
 }

@@ -74,13 +74,14 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := n.openReplica(datadir.DataGroup, !n.Identity.Joined()); err != nil {
+	groups, err := n.openStored()
+	if err != nil {
 		return err
 	}
 	if err := n.checkClusterListener(); err != nil {
 		return err
 	}
-	n.attach()
+	n.attach(groups)
 	return nil
 }
 
@@ -96,6 +97,9 @@ func (n *Node) bootstrapServers(bootstrap bool) []raftgroup.Server {
 // closeResources closes the replicas and the open resources in reverse order.
 func (n *Node) closeResources() error {
 	n.openGate()
+	if n.Cluster != nil {
+		n.Cluster.Detach()
+	}
 	var closing sync.WaitGroup
 	for _, r := range n.Replicas() {
 		closing.Go(r.Store.Close)
@@ -169,6 +173,7 @@ func (n *Node) openReplicas(ctx context.Context) error {
 	n.resources, n.Identity = resources{}, datadir.Identity{}
 	n.replicas.Store(nil)
 	n.leaders = cluster.Leaders{}
+	n.updateDisk(func(d *diskState) { clear(d.low) })
 	return n.openDir(ctx, fsys)
 }
 

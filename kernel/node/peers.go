@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"time"
@@ -20,7 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// transferTimeout bounds a leadership transfer.
+// transferTimeout bounds the leadership transfers of a stopping node.
 const transferTimeout = 2 * time.Second
 
 // Alone reports whether the node is the only member of its cluster, as far as it
@@ -30,7 +31,8 @@ func (n *Node) Alone() bool {
 	return !n.Identity.Joined() && len(servers) <= 1
 }
 
-// Joined returns a channel that is closed once the node has joined all its Raft groups.
+// Joined returns a channel that is closed once the node has joined all its Raft groups; see
+// cluster.Node.JoinComplete.
 func (n *Node) Joined() <-chan struct{} {
 	if n.Cluster != nil {
 		return n.Cluster.JoinComplete()
@@ -44,31 +46,12 @@ func (n *Node) Joined() <-chan struct{} {
 // voters, in parallel, and keeps it from returning. Call it before a clean stop, while the
 // broker still runs; it calls Config.OnYield.
 func (n *Node) TransferLeadership(ctx context.Context) {
-}
-
-// yieldTime is how long clients get to detach before a leadership transfer.
-const yieldTime = 500 * time.Millisecond
-
-// flushTime is how long a transfer waits for pending acks. On a slower disk those
-// messages are redelivered.
-const flushTime = 200 * time.Millisecond
-
-// transferTo moves the leadership of a data group to another node.
-func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
-	if err := r.Store.Raft().Answers(ctx, to); err != nil {
-		return err // do not pause clients for an unreachable target
+	if n.Cluster == nil {
+		return
 	}
-	defer n.yield(ctx, r)()
-	return r.Store.Raft().TransferLeadershipTo(ctx, to)
-}
-
-func Voters(g *raftgroup.Group) (n int) {
-	for _, s := range g.Servers() {
-		if !s.Learner {
-			n++
-		}
-	}
-	return n
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
+	defer cancel()
+	n.Cluster.Resign(ctx)
 }
 
 // Members lists the cluster's nodes by ID, or nil without a cluster.
@@ -132,6 +115,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity: cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
+		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter,
 		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
@@ -181,23 +165,16 @@ func (n *Node) followClock(raftID string, ms int64) {
 }
 
 // attach registers this node's replicas with the cluster.
-func (n *Node) attach() {
+func (n *Node) attach(groups []cluster.Group) {
 	n.background.Go(n.catchUp)
 	n.background.Go(n.watchAlarms)
 	if n.Cluster == nil {
 		return
 	}
-	n.Cluster.Attach(cluster.Replicas{Catalog: n.Catalog, Groups: []cluster.Group{
-		{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), Barrier: n.catalogBarrier},
-		{ID: datadir.DataGroup, Raft: n.Replicas()[0].Store.Raft(), FullyReplicated: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
-			return n.Replicas()[0].Store.OpenSegment(id)
-		}, Barrier: n.Replicas()[0].Store.Checkpoint, HandOver: func(ctx context.Context, to string) error { return n.transferTo(ctx, n.Replicas()[0], to) }},
-	}})
-}
-
-// eligible reports whether the leadership may be passed on to this node.
-func (n *Node) eligible() bool {
-	return n.Replicas()[0].Store.FullyReplicated() && n.Replicas()[0].Store.Raft().MayVote()
+	first := cluster.Group{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), FullyReplicated: n.Catalog.Raft().MayVote, Barrier: n.catalogBarrier}
+	n.Cluster.Attach(cluster.Replicas{
+		Catalog: n.Catalog, Groups: append([]cluster.Group{first}, groups...), WAL: n.WAL, Open: n.openReplica, Drop: n.dropReplica,
+	})
 }
 
 // transport returns the transport factory of a Raft group, or nil without a cluster
@@ -224,15 +201,24 @@ func (n *Node) timing() raftgroup.Timing {
 // barrier returns a log index that covers everything confirmed before the call,
 // whichever node leads the group.
 func (n *Node) barrier(ctx context.Context, group uint32) (uint64, error) {
-	switch {
-	case n.Cluster != nil:
+	if n.Cluster != nil {
 		return n.Cluster.Barrier(ctx, group)
-	case group == datadir.DataGroup:
-		return n.Replicas()[0].Store.Checkpoint(ctx)
-	default:
-		return n.catalogBarrier(ctx)
 	}
+	if store, ok := n.Replica(group); ok {
+		return store.Checkpoint(ctx)
+	}
+	return n.catalogBarrier(ctx)
 }
+
+// fetchBackup opens the backup stream of a data group without a local replica.
+func (n *Node) fetchBackup(ctx context.Context, group uint32) (io.ReadCloser, error) {
+	if n.Cluster == nil {
+		return nil, errNoPeers
+	}
+	return n.Cluster.Backup(ctx, group)
+}
+
+var errNoPeers = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node has no peers")
 
 func (n *Node) catalogBarrier(ctx context.Context) (uint64, error) {
 	g := n.Catalog.Raft()
@@ -253,7 +239,7 @@ func (n *Node) ServeBroker(h grpc.StreamHandler) {
 // not reconnect, so the caller must ask again for each call. After an error nothing was sent.
 func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnInterface, error) {
 	if n.Cluster == nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the node has no peers")
+		return nil, errNoPeers
 	}
 	return n.Cluster.BrokerConn(ctx, raftID)
 }

@@ -3,12 +3,18 @@ package node
 import (
 	"cmp"
 	"context"
+	"io"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/backup"
+	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
 // Replica is this node's replica of a data group.
@@ -36,25 +42,88 @@ func (n *Node) Replica(id uint32) (*placement.Group, bool) {
 	return nil, false
 }
 
-// openReplica opens a replica. With bootstrap set, an empty one starts the group as its only
-// member. Calls must not overlap.
-func (n *Node) openReplica(id uint32, bootstrap bool) error {
+// openStored opens the replicas in the data directory. The only member of a cluster also
+// starts the groups that it has no data for, because no other node can have any.
+func (n *Node) openStored() (groups []cluster.Group, err error) {
+	ids, err := datadir.StoredGroups(n.fs, n.cfg.DataDir, n.WAL)
+	if err != nil {
+		return nil, err
+	}
+	alone := n.Catalog.Raft().Alone()
+	n.Catalog.State().DataGroups(func(g *catalog.DataGroup) {
+		if alone && g.Ready && !slices.Contains(ids, g.ID) {
+			ids = append(ids, g.ID)
+		}
+	})
+	slices.Sort(ids)
+	for _, id := range ids {
+		g, err := n.openReplica(id, alone)
+		if err != nil {
+			return nil, err
+		}
+		groups = append(groups, *g)
+	}
+	return groups, nil
+}
+
+// openReplica implements cluster.Replicas.Open.
+func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
+	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
+		return nil, err
+	}
 	var store *placement.Group
 	opened := make(chan struct{})
 	defer close(opened)
 	cfg := n.storeConfig(id, bootstrap)
 	cfg.OnLead = n.watchLeader(id, func(term uint64) {
 		<-opened
+		n.updateDisk(func(d *diskState) { include(d.leads, id, term != 0) })
 		n.cfg.OnLead(id, store, term)
 	})
 	store, err := placement.Open(cfg)
 	if err != nil {
+		return nil, err
+	}
+	n.setReplica(id, store)
+	g := n.clusterGroup(Replica{id, store})
+	g.Close = func() {
+		n.setReplica(id, nil)
+		store.Close()
+		cfg.OnLead(raftgroup.Leadership{})
+		cfg.OnDisk(false, 0, 0)
+	}
+	return g, nil
+}
+
+// setReplica adds a replica, or removes it if store is nil.
+func (n *Node) setReplica(id uint32, store *placement.Group) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	list := slices.DeleteFunc(slices.Clone(n.Replicas()), func(r Replica) bool { return r.ID == id })
+	if store != nil {
+		list = append(list, Replica{id, store})
+		slices.SortFunc(list, func(a, b Replica) int { return cmp.Compare(a.ID, b.ID) })
+	}
+	n.replicas.Store(&list)
+}
+
+// dropReplica implements cluster.Replicas.Drop.
+func (n *Node) dropReplica(id uint32, term, index uint64) error {
+	if err := datadir.DropGroup(n.fs, n.cfg.DataDir, n.WAL.Group(id), term, index); err != nil {
 		return err
 	}
-	list := append(slices.Clone(n.Replicas()), Replica{id, store})
-	slices.SortFunc(list, func(a, b Replica) int { return cmp.Compare(a.ID, b.ID) })
-	n.replicas.Store(&list)
-	return nil
+	return placement.ClearKV(n.kv, id)
+}
+
+// clusterGroup describes a replica to the cluster.
+func (n *Node) clusterGroup(r Replica) *cluster.Group {
+	return &cluster.Group{
+		ID: r.ID, Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
+		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
+		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },
+		Backup:          func(ctx context.Context, w io.Writer) error { return backup.Send(ctx, n.fs, r.Store, w) },
+		HandOver:        func(ctx context.Context, to string) error { return n.transferTo(ctx, r, to) },
+	}
 }
 
 // storeConfig returns the configuration of a replica.
@@ -65,14 +134,21 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) placement.Config {
 	}
 	return placement.Config{
 		ID: id, FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.GroupDir(id)),
-		WAL: n.WAL.Group(id), KV: n.kv, Cache: n.cache,
+		WAL: n.WAL.Group(id), KV: n.kv, Cache: n.cache, Budget: &n.budget,
 		Raft: placement.Raft{
 			NodeID: n.ID(), Bootstrap: n.bootstrapServers(bootstrap),
 			Transport: n.transport(id), Source: n.source(), Timing: n.timing(),
-			KeepBytes: 1, // the log from the older checkpoint on is enough
+			KeepBytes: 1,             // the log from the older checkpoint on is enough
+			KeepPeers: n.logUnit / 2, // several groups share the WAL
 		},
 		Logger: n.log, Now: n.cfg.Now, Limits: limits, Discards: n.Discards,
-		OnFailure: n.Fail, OnDisk: n.Alarms.SetDisk, Hold: n.Alarms.PublishError,
+		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
+		OnDisk: func(low bool, free, floor int64) {
+			n.updateDisk(func(d *diskState) {
+				include(d.low, id, low)
+				d.free, d.floor = free, floor
+			})
+		},
 		OnDeadLetters: func(b *placement.DeadLetterBatch) {
 			if n.awaitStart() {
 				n.cfg.OnDeadLetters(id, b)
@@ -109,3 +185,19 @@ func (n *Node) yield(ctx context.Context, r Replica) (resume func()) {
 
 // StoreLimits bounds the resources of the data groups.
 type StoreLimits = placement.Limits
+
+// transferTo moves the leadership of a data group to another node.
+func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
+	if err := r.Store.Raft().Answers(ctx, to); err != nil {
+		return err // do not pause clients for an unreachable target
+	}
+	defer n.yield(ctx, r)()
+	return r.Store.Raft().TransferLeadershipTo(ctx, to)
+}
+
+// yieldTime is how long clients get to detach before a leadership transfer.
+const yieldTime = 500 * time.Millisecond
+
+// flushTime is how long a transfer waits for pending acks. On a slower disk those
+// messages are redelivered.
+const flushTime = 200 * time.Millisecond

@@ -26,7 +26,10 @@ type Config struct {
 	WAL   *wal.Group // this group's part of the node's WAL
 	KV    *kv.Store  // shared by the groups of a node; keys get a prefix
 	Cache *log.Cache // shared too; nil creates one
-	Raft  Raft
+	// Budget shares Limits.InFlightBytes and Limits.RetentionBudget with the node's other
+	// groups. It may be nil.
+	Budget *NodeBudget
+	Raft   Raft
 
 	Shards int // goroutines for windows and dispatch; 0 = number of CPUs
 	Logger zerolog.Logger

@@ -61,6 +61,7 @@ func newGroup(cfg Config) *Group {
 	g.metrics.CommitTime = newCommitHistogram(cfg.ID)
 	g.out = newCompleter(g.clock, g.metrics.CommitTime)
 	g.prop = newProposer(cfg.Boot, g.limits.InFlightBytes, g.out, g.clock)
+	g.prop.shared = cfg.Budget
 	for i := range cfg.Shards {
 		s := newShard(i, g.clock, g.prop, &g.metrics)
 		s.budget = &g.budget
@@ -119,7 +120,7 @@ func (g *Group) onLead(term uint64) {
 	g.clock.notBefore(g.fsm.time)
 	sequence := g.fsm.sequence
 	g.fsm.mu.Unlock()
-	g.leading.Store(term)
+	g.setLeading(term)
 	g.disk.led()
 	g.prop.reached(term)
 	g.prop.continueSequence(sequence)
@@ -140,7 +141,7 @@ func (g *Group) onLead(term uint64) {
 
 // onUnlead ends serving.
 func (g *Group) onUnlead() {
-	if g.leading.Swap(0) == 0 {
+	if g.setLeading(0) == 0 {
 		return
 	}
 	g.ready.set(0)
@@ -153,7 +154,7 @@ func (g *Group) onUnlead() {
 // fail stops the group permanently after a fatal error.
 func (g *Group) fail(err error) {
 	g.cfg.Logger.Error().Err(err).Uint32("placement", g.cfg.ID).Msg("placement group has failed")
-	g.leading.Store(0)
+	g.setLeading(0)
 	g.ready.set(0)
 	// The caller holds state machine locks, and the callback may close the group.
 	g.drivers.spawn(func() {
@@ -177,6 +178,8 @@ func (g *Group) Close() {
 			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to close the Raft log")
 		}
 		g.drivers.stop(g)
+		g.setLeading(0)
+		g.cfg.Budget.leave(&g.budget)
 		if err := g.fsm.log.Close(); err != nil {
 			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to close the segment files")
 		}

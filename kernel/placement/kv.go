@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/keyfile"
+	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -204,3 +205,6 @@ func (g *Group) notifyKV(list []kvstate.Write) error {
 	}
 	return nil
 }
+
+// ClearKV removes the keys of a closed group from the node's store.
+func ClearKV(db *kv.Store, group uint32) error { return db.Clear(kvstate.Prefix(group)) }

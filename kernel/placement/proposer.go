@@ -31,12 +31,13 @@ const (
 // proposer batches records, settlements and commands into log entries. mu guards all
 // state.
 type proposer struct {
-	log   replicator
-	out   *completer
-	clock clock
-	limit int64 // budget of bytes in flight
-	room  func() error
-	boot  uint64
+	log    replicator
+	out    *completer
+	clock  clock
+	limit  int64       // budget of bytes in flight
+	shared *NodeBudget // divides limit for waiting publishers; may be nil
+	room   func() error
+	boot   uint64
 	// delay starts the settlement batching timer.
 	delay func()
 	// flushLags reports whether publishers should wait for the flusher.
@@ -633,7 +634,7 @@ func (p *proposer) completed(flights []*proposal) {
 		}
 	}
 	p.mu.Unlock()
-	if p.bytes.Add(-bytes) <= p.limit/2 {
+	if p.bytes.Add(-bytes) <= p.shared.inFlight(p.limit)/2 {
 		p.unblocked.broadcast()
 	}
 }
@@ -659,7 +660,9 @@ func (p *proposer) forget(id PartitionID) {
 // to read acks and heartbeats.
 const maxPublishDelay = 2 * time.Second
 
-func (p *proposer) congested() bool { return p.bytes.Load() > p.limit || p.flushLags() }
+func (p *proposer) congested() bool {
+	return p.bytes.Load() > p.shared.inFlight(p.limit) || p.flushLags()
+}
 
 // wait is Group.Wait.
 func (p *proposer) wait(stop <-chan struct{}) error {

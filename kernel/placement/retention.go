@@ -180,9 +180,10 @@ func (s *shard) trimmed(p *partition, start int64) {
 // oldest segments are deleted. No other record counts or is deleted. The leader
 // decides once a second and the shards propose the trims.
 type budget struct {
-	bytes int64                           // 0 = no bound
-	over  atomic.Bool                     // the whole log exceeds bytes, so the shards measure their usage
-	cut   atomic.Pointer[map[uint64]bool] // segments whose evictable records are deleted
+	bytes  int64                           // of the whole node; 0 = no bound
+	shared *NodeBudget                     // may be nil
+	over   atomic.Bool                     // the whole log exceeds the group's part, so the shards measure their usage
+	cut    atomic.Pointer[map[uint64]bool] // segments whose evictable records are deleted
 }
 
 // The default budget is a share of the volume, with an upper bound.
@@ -193,6 +194,7 @@ const (
 
 // open derives the default budget from the size of the volume.
 func (b *budget) open(cfg *Config, bytes int64) {
+	b.shared = cfg.Budget
 	if b.bytes = bytes; bytes > 0 {
 		return
 	}
@@ -208,8 +210,9 @@ func (b *budget) update(segments []log.SegmentStat, shards []*shard) {
 	for _, st := range segments {
 		live += st.LiveBytes
 	}
-	b.over.Store(b.bytes > 0 && live > b.bytes)
-	evictable, excess := make([]int64, len(segments)), -b.bytes
+	limit := b.shared.retention(b, live, b.bytes)
+	b.over.Store(b.bytes > 0 && live > limit)
+	evictable, excess := make([]int64, len(segments)), -limit
 	for _, s := range shards {
 		if usage := s.evictable.Load(); usage != nil {
 			for i, st := range segments {

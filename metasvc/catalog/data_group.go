@@ -19,11 +19,17 @@ type DataGroup struct {
 	Pinned    bool     // an administrator chose the preferred leader
 }
 
-// PutDataGroup creates or replaces a data group. Data groups are never removed.
+// PutDataGroup creates or replaces a data group. Data groups are never removed. It fails with
+// CodePrecondition if the change can only stem from an outdated state: a group is bootstrapped
+// by one node, stays Ready, and stays abandoned once it has no replicas before it is Ready.
 type PutDataGroup struct{ Group DataGroup }
 
 func (op PutDataGroup) apply(s *State, res *Result) error {
 	g := op.Group
+	old, ok := s.dataGroups.Get(numberKey(g.ID))
+	if ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || old.Ready && !g.Ready || len(old.Replicas) == 0 && len(g.Replicas) > 0) {
+		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d has changed", g.ID)
+	}
 	g.Replicas = slices.Clone(g.Replicas)
 	s.dataGroups = s.dataGroups.Put(numberKey(g.ID), &g)
 	return res.changed(op)

@@ -20,11 +20,11 @@ type fsm struct {
 	// configured is called with each applied configuration.
 	configured func(raft.Configuration)
 
-	dispatched atomic.Uint64 // highest index passed to the machine
-	applied    atomic.Uint64 // highest index that the machine has finished applying
-	servers atomic.Pointer[[]raft.Server] // of the last applied configuration; may be nil
-	entries    []Entry       // reused
-	responses  []any         // reused; all nil
+	dispatched atomic.Uint64                 // highest index passed to the machine
+	applied    atomic.Uint64                 // highest index that the machine has finished applying
+	servers    atomic.Pointer[[]raft.Server] // of the last applied configuration; may be nil
+	entries    []Entry                       // reused
+	responses  []any                         // reused; all nil
 
 	mu      sync.Mutex
 	configs []configuration // ascending by index; each is valid until the next

@@ -162,7 +162,7 @@ func Isolate(log *wal.Group, newest checkpoint.Meta, nodeID string, commands ...
 		return checkpoint.Meta{}, fmt.Errorf("%w: group %d is empty", ErrCorrupt, log.ID())
 	}
 	term++
-	if err := Begin(log, term); err != nil {
+	if err := Retire(log, term, 0); err != nil {
 		return checkpoint.Meta{}, err
 	}
 	var entries []*raft.Log

@@ -27,7 +27,7 @@ type store struct {
 
 	// floor is the index that last must reach before the node votes; see Retire.
 	floor uint64
-	last func() uint64
+	last  func() uint64
 
 	self      []byte        // this node's encoded candidate ID
 	votes     uint64        // term of the vote being stored
@@ -41,11 +41,13 @@ var errTerm = errors.New("raftgroup: failed to persist the current term")
 const (
 	KeyCurrentTerm = "CurrentTerm"
 	keyVoteTerm    = "LastVoteTerm" // the first write of each vote
-	keyFloor = "Floor"
+	keyFloor       = "Floor"
 	keyVoteFor     = "LastVoteCand"
 )
 
-func (s *store) mayVote() bool { return s.now() >= s.quiet.Load() && (s.floor == 0 || s.last() >= s.floor) }
+func (s *store) mayVote() bool {
+	return s.now() >= s.quiet.Load() && (s.floor == 0 || s.last() >= s.floor)
+}
 
 // SetUint64 implements raft.StableStore.
 func (s *store) SetUint64(key []byte, value uint64) error {

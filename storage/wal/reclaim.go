@@ -15,9 +15,12 @@ const (
 	// A file is copied forward only if at most 1/copyFraction of it is live, so that the
 	// copy is small compared with the freed space.
 	copyFraction = 8
+
+	// copyBytes limits one copy request, which delays the appends behind it.
+	copyBytes = 2 << 20
 )
 
-// reclaim removes the oldest files that no group needs. If an idle group has a few
+// reclaim removes the oldest files that no group needs. If an idle group has
 // entries in an old file, it copies them forward, so that they do not retain all later
 // files.
 func (w *WAL) reclaim() error {
@@ -31,7 +34,7 @@ func (w *WAL) reclaim() error {
 			w.mu.Unlock()
 			return nil
 		}
-		oldest, n := w.files[0], len(w.files)
+		oldest, n, wasteful := w.files[0], len(w.files), w.wasteful()
 		w.mu.Unlock()
 		if oldest.live.Load() == 0 {
 			if err := w.removeOldest(oldest); err != nil {
@@ -39,7 +42,7 @@ func (w *WAL) reclaim() error {
 			}
 			continue
 		}
-		if n < pinnedFiles || oldest.liveBytes.Load() > w.opts.FileSize/copyFraction {
+		if n < pinnedFiles || oldest.liveBytes.Load() > w.opts.FileSize/copyFraction && !wasteful {
 			return nil
 		}
 		if err := w.copyForward(oldest); err != nil {
@@ -52,6 +55,18 @@ func (w *WAL) reclaim() error {
 			return nil // the log changed meanwhile; the next call retries
 		}
 	}
+}
+
+// wasteful reports whether the full files hold more dead bytes than live ones, and at least
+// pinnedFiles files of them. Copying then costs less than it frees, even if the oldest file is
+// mostly live. The caller holds mu.
+func (w *WAL) wasteful() bool {
+	var live, dead int64
+	for _, f := range w.files[:len(w.files)-1] {
+		bytes := f.liveBytes.Load()
+		live, dead = live+bytes, dead+f.limit-bytes
+	}
+	return dead > max(live, pinnedFiles*w.opts.FileSize)
 }
 
 // removeOldest deletes the first file. Each removal is durable before the next starts,
@@ -81,37 +96,45 @@ func (w *WAL) removeOldest(f *file) error {
 // copyForward appends copies of the live entries of f.
 func (w *WAL) copyForward(f *file) error {
 	for _, g := range w.sorted() {
-		r := newRequest(g, kindCopy)
-		for _, l := range g.locsIn(f, &r.from) {
-			h, data, ext, err := f.read(int64(l.off), int64(l.size))
-			if err != nil {
+		for locs := g.locsIn(f); len(locs) > 0; {
+			n, size := 0, uint32(0)
+			for ; n < len(locs) && size < copyBytes; n++ {
+				size += locs[n].size
+			}
+			if err := w.copyEntries(g, locs[:n]); err != nil {
 				return err
 			}
-			log := &raft.Log{}
-			h.toLog(data, ext, log)
-			r.logs = append(r.logs, log)
-			r.sums = append(r.sums, h.dataSum)
-		}
-		var err error
-		if len(r.logs) > 0 {
-			err = w.submit(r)
-		}
-		r.free()
-		if err != nil {
-			return err
+			locs = locs[n:]
 		}
 	}
 	return nil
 }
 
+func (w *WAL) copyEntries(g *Group, locs []loc) error {
+	r := newRequest(g, kindCopy)
+	defer r.free()
+	r.from = append(r.from, locs...)
+	for _, l := range locs {
+		h, data, ext, err := l.file.read(int64(l.off), int64(l.size))
+		if err != nil {
+			return err
+		}
+		log := &raft.Log{}
+		h.toLog(data, ext, log)
+		r.logs = append(r.logs, log)
+		r.sums = append(r.sums, h.dataSum)
+	}
+	return w.submit(r)
+}
+
 // locsIn collects the locations of the group's entries in f.
-func (g *Group) locsIn(f *file, out *[]loc) []loc {
+func (g *Group) locsIn(f *file) (out []loc) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for _, l := range g.locs {
 		if l.file == f {
-			*out = append(*out, l)
+			out = append(out, l)
 		}
 	}
-	return *out
+	return out
 }

@@ -49,9 +49,12 @@ type State struct {
 	Pause func(err error, tries int) bool
 }
 
+// Prefix returns the prefix of a group's keys in the node's store.
+func Prefix(group uint32) []byte { return binary.BigEndian.AppendUint32(nil, group) }
+
 // New returns the state of a data group whose files are under dir.
 func New(db *kv.Store, group uint32, fsys vfs.FS, dir string) *State {
-	return &State{DB: db, Prefix: binary.BigEndian.AppendUint32(nil, group), fs: fsys, Dir: path.Join(dir, "keys")}
+	return &State{DB: db, Prefix: Prefix(group), fs: fsys, Dir: path.Join(dir, "keys")}
 }
 
 func (k *State) Key(key []byte) []byte {
