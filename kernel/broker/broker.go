@@ -146,7 +146,7 @@ func (b *Broker) startServices() {
 	})
 	b.Sessions = session.New(session.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.host, Topology: b.Topology, Publish: b.Publish, Live: b.live,
-		Retained: b.Retained, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Logger: b.log,
+		Retained: b.Retained, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.host, Logger: b.log})
 	b.Status = status.New(status.Config{

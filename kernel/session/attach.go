@@ -72,7 +72,7 @@ func (r *record) throttleTakeover() (time.Duration, error) {
 	if e.takeovers == nil {
 		e.takeovers = rate.NewLimiter(rate.Limit(l.Takeovers)/60, l.TakeoverBurst)
 	}
-	now := time.Now()
+	now := r.m.cfg.Now()
 	token := e.takeovers.ReserveN(now, 1)
 	delay := token.DelayFrom(now)
 	if delay > takeoverWait {

@@ -57,7 +57,7 @@ func (m *manager) limitBacklogs() {
 // limitBacklog applies the limits to the backlogs on one topic, and returns the write that
 // updates its time marks, if they change.
 func (m *manager) limitBacklog(id kernel.TopicID, groups []placement.GroupInfo, stored []*sessionpb.Marks_Mark) ([]placement.KV, error) {
-	now, age := time.Now().UnixMilli(), m.cfg.Limits.BacklogAge.Milliseconds()
+	now, age := m.cfg.Now().UnixMilli(), m.cfg.Limits.BacklogAge.Milliseconds()
 	cuts, err := m.store.SizeOffsets(id, m.cfg.Limits.BacklogBytes)
 	if cuts == nil {
 		cuts = make(map[placement.PartitionID]int64)

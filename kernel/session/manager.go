@@ -145,7 +145,7 @@ func (m *manager) watch(_, _ *catalog.State, changes []catalog.Op) {
 // too, which counts them and starts their timers.
 func (m *manager) scan(first bool) error {
 	var due, others []name
-	now := time.Now().UnixMilli()
+	now := m.cfg.Now().UnixMilli()
 	err := m.store.Iterate([]byte(sessionPrefix), func(key, value []byte) error {
 		r := record{m: m, name: parseKey(key), Session: &sessionpb.Session{}}
 		if err := decode(key, value, r.Session); err != nil {
@@ -212,7 +212,7 @@ func (m *manager) lockHeld(ctx context.Context, h *sessionpb.Holder) (*record, e
 
 // unlock updates the tenant's totals and the session's timer, and releases the session.
 func (r *record) unlock() {
-	m, t, e, now := r.m, r.totals, r.entry, time.Now().UnixMilli()
+	m, t, e, now := r.m, r.totals, r.entry, r.m.cfg.Now().UnixMilli()
 	at := r.nextWork(now)
 	if r.failed {
 		at = now

@@ -59,7 +59,7 @@ func (r *record) enqueuePresence(event presenceEvent) {
 	if t, ok := r.m.cfg.View.Tenant(r.tenant); !ok || r.Attachment.Silent || !r.m.cfg.Publish.HasReaders(t, topic) {
 		return
 	}
-	event.ClientID, event.User, event.Timestamp = r.clientID, string(r.Owner), time.Now().UnixMilli()
+	event.ClientID, event.User, event.Timestamp = r.clientID, string(r.Owner), r.m.cfg.Now().UnixMilli()
 	payload, _ := json.Marshal(event) // strings and integers cannot fail
 	r.enqueue(&sessionpb.Message{Topic: []byte(topic), Event: payload})
 }
@@ -98,7 +98,7 @@ func (r *record) flush(more ...placement.KV) error {
 	if err := r.commit(more...); err != nil {
 		return err
 	}
-	for e := r.entry; len(r.Outbox) > 0 && e.retryAt <= time.Now().UnixMilli(); {
+	for e := r.entry; len(r.Outbox) > 0 && e.retryAt <= r.m.cfg.Now().UnixMilli(); {
 		msg := r.Outbox[0]
 		err := r.send(msg)
 		code := kernel.CodeOf(err)
@@ -125,7 +125,7 @@ func (r *record) send(msg *sessionpb.Message) error {
 	}
 	var p *publish.Publisher
 	var rec kernel.Record
-	now := time.Now().UnixMilli()
+	now := r.m.cfg.Now().UnixMilli()
 	if w := msg.Will; w == nil {
 		// The key is the client ID, so that a client's events share a partition.
 		p, rec = cfg.Publish.System(t, done), kernel.Record{Key: []byte(r.clientID), Value: msg.Event, Headers: []kernel.Header{

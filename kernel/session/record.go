@@ -66,7 +66,7 @@ func (r *record) commit(more ...placement.KV) error {
 	}
 }
 
-func (r *record) postpone() { r.entry.retryAt = time.Now().Add(retryPause).UnixMilli() }
+func (r *record) postpone() { r.entry.retryAt = r.m.cfg.Now().Add(retryPause).UnixMilli() }
 
 func (r *record) dropResumeState() { r.ResumeState, r.PacketIds = nil, nil }
 
@@ -127,7 +127,7 @@ func (r *record) advance() {
 		r.dropResumeState()
 		r.detach(reasonNodeFailure)
 	}
-	now := time.Now().UnixMilli()
+	now := r.m.cfg.Now().UnixMilli()
 	switch {
 	case r.Attachment != nil || !r.exists():
 	case ownerDeleted, r.ExpiresAt != 0 && r.ExpiresAt <= now:
@@ -145,7 +145,7 @@ func (r *record) detach(reason string) {
 		r.end()
 		return
 	}
-	now := time.Now()
+	now := r.m.cfg.Now()
 	after := func(d int64) int64 { return now.Add(time.Duration(d)).UnixMilli() + 1 } // never early
 	if time.Duration(r.Expiry) != kernel.SessionForever {
 		r.ExpiresAt = after(r.Expiry)

@@ -94,6 +94,7 @@ type Config struct {
 	Discards   *kernel.Discards
 	Limits     Limits
 	Version    string // published in $SYS/broker/version
+	Now        func() time.Time
 	Logger     zerolog.Logger
 }
 
@@ -116,7 +117,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	cfg.Limits = cfg.Limits.withDefaults()
 	s := &Service{
-		cfg: cfg, started: time.Now(), attached: make(map[uint64]*Session),
+		cfg: cfg, started: cfg.Now(), attached: make(map[uint64]*Session),
 		limitLog: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second}),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())

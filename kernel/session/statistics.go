@@ -58,7 +58,7 @@ func (s *Service) figures(t *view.Tenant, match func(topic string) bool) ([]kern
 }
 
 func (s *Service) format(c *sessionpb.Counts, retained int, match func(topic string) bool) (list []kernel.Retained) {
-	now := time.Now()
+	now := s.cfg.Now()
 	add := func(value string, names ...string) {
 		for _, name := range names {
 			if name = statisticsRoot + name; match(name) {
