@@ -151,7 +151,7 @@ func (g groupConfig) spec(group string, topic kernel.TopicID) topology.ShareGrou
 
 // groupSettings returns all configs of a group for DescribeConfigs.
 func (c *conn) groupSettings(group string) (settings []setting, code int16, text string) {
-	config, err := c.client.GroupConfig(c.ctx, group)
+	config, err := c.client.GroupConfig(group)
 	if err != nil {
 		return nil, groupCode(err), err.Error()
 	}

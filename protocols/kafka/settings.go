@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 )
 
 // setting is one entry of a topic's or broker's configuration.
@@ -137,7 +138,7 @@ func brokerSettings(c *conn) []setting {
 		{name: "auto.create.topics.enable", value: strconv.FormatBool(c.srv.auto.AutoCreateTopics), kind: boolean},
 		{name: "broker.id", value: strconv.Itoa(int(cfg.NodeID)), kind: integer},
 		{name: "compression.type", value: "producer", kind: text},
-		{name: "default.replication.factor", value: strconv.Itoa(len(c.clusterView().replicas)), kind: integer},
+		{name: "default.replication.factor", value: strconv.Itoa(len(c.clusterView().group(c.client.Home()).replicas)), kind: integer},
 		{name: "delete.topic.enable", value: "true", kind: boolean},
 		{name: "fetch.max.bytes", value: strconv.Itoa(cfg.MaxFetchBytes), kind: integer},
 		{name: "log.cleanup.policy", value: "delete", kind: list},
@@ -147,7 +148,7 @@ func brokerSettings(c *conn) []setting {
 		{name: "min.insync.replicas", value: "1", kind: integer},
 		{name: "node.id", value: strconv.Itoa(int(cfg.NodeID)), kind: integer},
 		{name: "num.partitions", value: strconv.Itoa(int(c.srv.auto.AutoCreatePartitions)), kind: integer},
-		{name: "offset.metadata.max.bytes", value: strconv.Itoa(maxOffsetMetadata), kind: integer},
+		{name: "offset.metadata.max.bytes", value: strconv.Itoa(consumergroup.MaxOffsetMetadata), kind: integer},
 		{name: "socket.request.max.bytes", value: strconv.Itoa(maxFrame), kind: integer},
 	}
 	for i := range out {
