@@ -81,6 +81,9 @@ func (n *Node) request(method, path string, body []byte, out any) error {
 // Get decodes the JSON response of an HTTP API path into out.
 func (n *Node) Get(path string, out any) error { return n.request(http.MethodGet, path, nil, out) }
 
+// Delete sends a DELETE request to an HTTP API path.
+func (n *Node) Delete(path string) error { return n.request(http.MethodDelete, path, nil, nil) }
+
 // Status returns the node's view of the cluster.
 func (n *Node) Status() (s Status, err error) {
 	err = n.request(http.MethodGet, "/api/cluster", nil, &s)
