@@ -61,8 +61,6 @@ func (l *Leader) run() {
 		l.store.DeferElections(l.term)
 		defer time.AfterFunc(electionWait, func() { l.store.ResumeElections(l.term) }).Stop()
 	}
-	var workers sync.WaitGroup
-	workers.Go(l.reconcile)
 	l.ready.Store(true)
 	for _, fn := range h.onLead {
 		fn(l)
@@ -70,7 +68,6 @@ func (l *Leader) run() {
 	h.router.Register(l.ctx, l.location, &datagrouppb.Group_ServiceDesc, service{l})
 	h.groups.SetLocal(l.ctx, l.location, l)
 	l.verify()
-	workers.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, g := range l.groups {

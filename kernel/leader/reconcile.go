@@ -13,21 +13,19 @@ import (
 )
 
 const (
-	// verifyChunk is the number of topics that the background pass compares in one round. It
-	// bounds how long a topic that a client needs waits behind them.
+	// verifyChunk is the number of topics that the background pass compares at a time.
 	verifyChunk = 256
 	// retryWait is the pause after a failed change of the store or the catalog.
 	retryWait = time.Second
 )
 
-// reconciler tracks the topics whose stored state may differ from the view. One goroutine
-// compares them in rounds and commits the differences together. Leader.mu guards all but the
-// channels and generation.
+// reconciler tracks the topics whose stored state may differ from the view. Each has a goroutine
+// while it is compared, so that a large topic does not delay the others; their changes share
+// commits. Leader.mu guards all but the channels and generation.
 type reconciler struct {
-	pending map[kernel.TopicID]*comparison // for the next round
-	running map[kernel.TopicID]*comparison // in the current round
+	pending map[kernel.TopicID]*comparison
+	running map[kernel.TopicID]*comparison
 	failed  map[kernel.TopicID]bool
-	wake    chan struct{} // capacity 1
 
 	// A pass compares every topic once. It runs at the start of the term and after changes that
 	// may affect any topic.
@@ -53,7 +51,7 @@ type comparison struct {
 
 func (r *reconciler) init() {
 	r.pending, r.failed = make(map[kernel.TopicID]*comparison), make(map[kernel.TopicID]bool)
-	r.wake, r.restart = make(chan struct{}, 1), make(chan struct{}, 1)
+	r.running, r.restart = make(map[kernel.TopicID]*comparison), make(chan struct{}, 1)
 	r.startPass()
 }
 
@@ -63,29 +61,26 @@ func (r *reconciler) startPass() {
 	}
 	r.visited = make(map[kernel.TopicID]bool)
 	r.generation.Add(1)
-	signal(r.restart)
-}
-
-func signal(ch chan<- struct{}) {
 	select {
-	case ch <- struct{}{}:
+	case r.restart <- struct{}{}:
 	default:
 	}
 }
 
-// request adds a topic to the next round.
-func (r *reconciler) request(id kernel.TopicID) *comparison {
-	c := r.pending[id]
+// request returns the next comparison of a topic. l.mu is held.
+func (l *Leader) request(id kernel.TopicID) *comparison {
+	c := l.pending[id]
 	if c == nil {
 		c = &comparison{done: make(chan struct{})}
-		r.pending[id] = c
-		signal(r.wake)
+		if l.pending[id] = c; l.running[id] == nil {
+			go l.reconcile(id)
+		}
 	}
-	if r.unverified(id) {
+	if l.unverified(id) {
 		c.all = true
-		delete(r.failed, id)
-		if r.visited != nil {
-			r.visited[id] = true
+		delete(l.failed, id)
+		if l.visited != nil {
+			l.visited[id] = true
 		}
 	}
 	return c
@@ -96,18 +91,21 @@ func (r *reconciler) unverified(id kernel.TopicID) bool {
 }
 
 // outstanding returns the comparison after which a topic matches the view, and requests one if
-// necessary. It returns nil if the topic matches now.
-func (r *reconciler) outstanding(id kernel.TopicID) *comparison {
-	if r.unverified(id) || r.pending[id] != nil {
-		return r.request(id)
+// necessary. It returns nil if the topic matches now. l.mu is held.
+func (l *Leader) outstanding(id kernel.TopicID) *comparison {
+	if l.unverified(id) || l.pending[id] != nil {
+		return l.request(id)
 	}
-	return r.running[id]
+	return l.running[id]
 }
 
 // observe notes the topics and share groups that a catalog command changed.
 func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if !l.ready.Load() { // the first pass is still to come
+		return
+	}
 	note := func(id kernel.TopicID, all bool, group string) {
 		t, ok := after.TopicByID(id)
 		if !ok {
@@ -196,36 +194,23 @@ func (l *Leader) verify() {
 	}
 }
 
-// reconcile runs the rounds until the term ends.
-func (l *Leader) reconcile() {
-	for {
-		select {
-		case <-l.wake:
-		case <-l.ctx.Done():
-			return
-		}
-		l.mu.Lock()
-		round := l.pending
-		l.running, l.pending = round, make(map[kernel.TopicID]*comparison)
+// reconcile runs the comparisons of one topic until none is pending.
+func (l *Leader) reconcile(id kernel.TopicID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c := l.pending[id]; c != nil; c = l.pending[id] {
+		delete(l.pending, id)
+		l.running[id] = c
 		l.mu.Unlock()
 
-		state := l.host.cfg.View.State()
-		for id, c := range round {
-			c.batch = l.store.NewBatch(l.term)
-			l.compareTopic(state, id, c)
-			c.batch.Propose()
-		}
-		for _, c := range round {
-			c.err = c.batch.Wait(l.ctx)
-		}
+		c.batch = l.store.NewBatch(l.term)
+		l.compareTopic(l.host.cfg.View.State(), id, c)
+		c.err = c.batch.Commit(l.ctx)
 
 		l.mu.Lock()
-		for id, c := range round {
-			l.finish(id, c)
-		}
-		l.running = nil
-		l.mu.Unlock()
+		l.finish(id, c)
 	}
+	delete(l.running, id)
 }
 
 // finish updates the leader's own state after a comparison. l.mu is held.
@@ -243,14 +228,17 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 			l.schedule(g)
 		}
 	}
-	if c.err == nil || l.ctx.Err() != nil {
+	if c.err == nil {
+		return
+	}
+	if l.failed[id] = true; l.pending[id] != nil {
+		l.request(id) // its waiters rely on the failed changes too
+	}
+	if l.ctx.Err() != nil {
 		return
 	}
 	if !kernel.Unserved(c.err) {
 		l.host.cfg.Logger.Error().Err(c.err).Stringer("topic_id", id).Msg("failed to apply a catalog change to a topic; will retry")
-	}
-	if l.failed[id] = true; l.pending[id] != nil {
-		l.request(id) // its waiters rely on the failed changes too
 	}
 	time.AfterFunc(retryWait, func() {
 		l.mu.Lock()

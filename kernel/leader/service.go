@@ -38,8 +38,8 @@ func (s service) Sync(ctx context.Context, req *datagrouppb.SyncRequest) (*kerne
 	}
 	l.mu.Lock()
 	passed := l.passed
-	for _, round := range []map[kernel.TopicID]*comparison{l.pending, l.running} {
-		for id := range round {
+	for _, comparisons := range []map[kernel.TopicID]*comparison{l.pending, l.running} {
+		for id := range comparisons {
 			topics = append(topics, id)
 		}
 	}

@@ -82,17 +82,17 @@ func (b *Batch) Configure(info GroupInfo, owner bool, l kernel.Limits, revision 
 // DropGroup removes a share group. Its consumers get Ended.
 func (b *Batch) DropGroup(id GroupID, revision uint64) { b.add(dropGroupCommand(id, revision)) }
 
-// Propose starts the commit of the changes.
-func (b *Batch) Propose() {
+// Commit proposes the changes. It returns when they are applied and new limits are enforced,
+// with the first error if any change failed.
+func (b *Batch) Commit(ctx context.Context) error {
 	if len(b.commands) == 0 {
-		return
+		return b.err
 	}
 	p := b.g.prop
 	p.mu.Lock()
 	if p.stopped || p.term != b.term {
 		p.mu.Unlock()
-		b.commands, b.err = nil, errNotLeading
-		return
+		return errNotLeading
 	}
 	for i := range b.commands {
 		c := &b.commands[i]
@@ -100,11 +100,6 @@ func (b *Batch) Propose() {
 	}
 	p.mu.Unlock()
 	p.sendDue()
-}
-
-// Wait follows Propose. It returns when the changes are applied and new limits are enforced,
-// with the first error if any change failed.
-func (b *Batch) Wait(ctx context.Context) error {
 	for _, c := range b.commands {
 		_, err := result(ctx, c.result)
 		b.err = cmp.Or(b.err, err)
