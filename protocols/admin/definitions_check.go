@@ -166,7 +166,7 @@ func (p *importPlan) addVHost(v *vhostImport) error {
 			body.Tags = tags
 		}
 	}
-	t, err := body.tenant(p.s.node, v.Name)
+	t, err := body.tenant(p.s, v.Name)
 	if err == nil {
 		err = p.addVHostLimits(v.Name, v.Limits)
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -139,7 +138,6 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 	if err := p.applyAccess(ctx, audit); err != nil {
 		return err
 	}
-	node := p.s.broker
 	for _, policy := range p.policies {
 		if err := p.s.topology.PutPolicy(ctx, policy); err != nil {
 			return withObject("policy", policy.Name, err)

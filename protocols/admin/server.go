@@ -23,6 +23,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/admin/console"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
