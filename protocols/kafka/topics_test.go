@@ -54,7 +54,7 @@ func TestMetadata(t *testing.T) {
 	n.mu.Lock()
 	n.topics["a/b"] = n.topics["orders"]
 	hidden := *n.topics["orders"]
-	hidden.Name, hidden.Volatile = "hidden", true
+	hidden.Name, hidden.Location.Process = "hidden", 1
 	n.topics["hidden"] = &hidden
 	n.mu.Unlock()
 	all := kmsg.NewPtrMetadataRequest()
