@@ -214,15 +214,13 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 	if err := store.WaitReady(ctx); err != nil {
 		c.t.Fatal(err)
 	}
-	parts, err := store.CreatePartitions(ctx, topic, []placement.PartitionSpec{{}}, 1)
-	if err != nil {
+	batch := store.NewBatch(placement.VolatileTerm)
+	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, kernel.Retention{}, 1)
+	batch.CreateGroup(placement.GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
+	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)
 	}
-	q := &testQueue{testCluster: c, loc: loc, store: store, set: store.Targets(parts...)}
-	spec := placement.GroupSpec{Address: kernel.GroupAddress{Tenant: "/", Topic: "q", Group: "q"}, Topic: topic, Owner: true, FromStart: true}
-	if q.id, err = store.CreateGroup(ctx, spec, 1); err != nil {
-		c.t.Fatal(err)
-	}
+	q := &testQueue{testCluster: c, loc: loc, store: store, set: store.Targets(store.Topics()[0].Partitions[0].ID), id: store.Groups()[0].ID}
 	q.moveTo(leader)
 	return q
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
 // TestContract runs each case on the leader's node and on another one.
@@ -231,7 +232,9 @@ func contractExclusive(t *testing.T, q *testQueue, node int) {
 
 func contractDeletion(t *testing.T, q *testQueue, node int) {
 	c := q.join(node, kernel.ConsumerOptions{})
-	if err := q.store.DropTopic(t.Context(), testTargets.Partitions[0].Topic, 2); err != nil {
+	batch := q.store.NewBatch(placement.VolatileTerm)
+	batch.DropTopic(testTargets.Partitions[0].Topic, 2)
+	if err := batch.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	c.until("the consumer has ended", func() bool { return c.ended != nil })

@@ -90,7 +90,7 @@ func (b *Batch) Commit(ctx context.Context) error {
 	}
 	p := b.g.prop
 	p.mu.Lock()
-	if p.stopped || p.term != b.term {
+	if p.stopped || p.term == 0 || p.term != b.term {
 		p.mu.Unlock()
 		return errNotLeading
 	}

@@ -44,8 +44,7 @@ const (
 
 // Command limits, checked before logging.
 const (
-	maxPartitions = 1 << 16 // in one topic
-	maxName       = 1 << 16 // bytes of a tenant, group or topic name
+	maxName = 1 << 16 // bytes of a tenant, group or topic name
 )
 
 func barrierCommand() []byte { return []byte{cmdBarrier} }
@@ -357,7 +356,6 @@ func (m *fsm) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int6
 		}
 		m.addWindow(g, p, sharegroup.New(start))
 	}
-	g.limited = revision
 	if spec.Limits != nil { // measure visits all groups of the topic
 		t.measure(m.time)
 	}

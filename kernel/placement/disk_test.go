@@ -109,7 +109,7 @@ func lowNode(t *testing.T) (*node, *vfstest.MemFS) {
 	return n, fs
 }
 
-// TestLowDisk checks that low disk space blocks publishes and creates, allows operations
+// TestLowDisk checks that low disk space blocks publishes, allows operations
 // that free space, and clears automatically.
 func TestLowDisk(t *testing.T) {
 	n, fs := lowNode(t)
@@ -124,10 +124,6 @@ func TestLowDisk(t *testing.T) {
 	refused := func() {
 		t.Helper()
 		code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodePressure)
-		_, err := g.CreatePartitions(soon(t), topicN(3), []PartitionSpec{{}}, 1)
-		code(t, err, kernel.CodePressure)
-		_, err = g.CreateGroup(soon(t), GroupSpec{Topic: topicN(1), Address: kernel.QueueAddress("/", "new")}, 1)
-		code(t, err, kernel.CodePressure)
 	}
 	refused()
 	queue(t, g, 1, 1, kernel.RetainUsed) // already exists

@@ -19,6 +19,3 @@ var (
 func noGroup(id GroupID) error {
 	return kernel.Errorf(kernel.CodeNotFound, "group", "", "there is no share group %d", id)
 }
-
-// IsMemoryFull reports whether err is a rejection by a non-durable queue at its memory limit.
-func IsMemoryFull(err error) bool { return err == error(errFull) }

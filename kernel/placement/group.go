@@ -238,7 +238,7 @@ func (g *Group) Metrics() *Metrics { return &g.metrics }
 // flight) means that nothing happened; otherwise done.Completed(token) follows
 // exactly once, on a goroutine of the group. done may be nil; its dynamic type
 // must be comparable (a pointer). It does not wait: see Wait. A target that is
-// full and rejects (IsQueueFull) is left out and is the outcome, perhaps from
+// full and rejects (kernel.ErrQueueFull) is left out and is the outcome, perhaps from
 // within the call.
 func (g *Group) Append(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 	if g.volatile {

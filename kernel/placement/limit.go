@@ -2,7 +2,6 @@ package placement
 
 import (
 	"cmp"
-	"context"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -12,27 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
-
-// SetLimits replaces a group's limits unless a higher revision was applied. Excess
-// records are dropped immediately; a new TTL applies only to later records. Errors:
-// CodeNotFound, CodeInvalid.
-func (g *Group) SetLimits(ctx context.Context, id GroupID, l kernel.Limits, revision uint64) error {
-	if err := checkLimits(&l); err != nil {
-		return err
-	}
-	_, err := g.do(ctx, setLimitsCommand(id, &l, revision))
-	if err == nil {
-		g.awaitShard(id)
-	}
-	return err
-}
-
-// awaitShard waits until the group's shard has processed all applied changes.
-func (g *Group) awaitShard(id GroupID) {
-	if sh := g.fsm.share(id); sh != nil {
-		sh.topic.shard.call(func() {})
-	}
-}
 
 // Limits returns the limits of a group, false if it does not exist or none were
 // ever given.

@@ -12,10 +12,6 @@ import (
 // errQueueFull is the outcome of a publish that a full queue refuses.
 var errQueueFull = kernel.ErrQueueFull
 
-// IsQueueFull reports whether err is a rejection by a full queue rather than a resource
-// alarm.
-func IsQueueFull(err error) bool { return err == error(errQueueFull) }
-
 // maxLengthGuard rejects publishes to a full queue. The shard reports how many records
 // are no longer ready; all others, including uncommitted ones, count as ready. The
 // estimate is high by at most the in-flight amount, and exact for a publisher that waits
@@ -229,7 +225,7 @@ func (g *Group) appendPartly(p *publication) error {
 	}
 }
 
-// Full returns the IsQueueFull error, and dead-letters the record, if a target would
+// Full returns kernel.ErrQueueFull, and dead-letters the record, if a target would
 // reject it now. An atomic publish calls it on later data groups before its first
 // append.
 func (g *Group) Full(set *TargetSet, r *kernel.Record) error {

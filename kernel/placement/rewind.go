@@ -58,16 +58,6 @@ func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int6
 	return err
 }
 
-// Offsets resolves a position to an offset in each partition of a topic, by partition
-// index. The result is empty if the topic does not exist.
-func (g *Group) Offsets(id kernel.TopicID, at kernel.Position) (map[int32]int64, error) {
-	t := g.fsm.topic(id)
-	if t == nil {
-		return nil, nil
-	}
-	return g.fsm.positions(t, at)
-}
-
 // positions resolves a position to an offset per partition.
 func (m *fsm) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
 	m.table.mu.RLock()

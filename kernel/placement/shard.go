@@ -745,26 +745,6 @@ func (s *shard) stopMember(m *Consumer) {
 	}
 }
 
-// purge archives a group's ready records and proposes the settlement. A following
-// barrier shows when it is applied.
-func (s *shard) purge(sh *shareGroup) (n int64, err error) {
-	if sh.gone {
-		return 0, noGroup(sh.id)
-	}
-	if s.term == 0 {
-		return 0, errNotLeading
-	}
-	s.activate(sh)
-	sh.extend()
-	for _, w := range sh.windows {
-		k, _ := w.Purge()
-		n += k
-	}
-	s.touch(sh)
-	s.collect()
-	return n, nil
-}
-
 // tick does periodic work.
 func (s *shard) tick() {
 	s.ticks++

@@ -107,7 +107,7 @@ func (w *window) extend() {
 }
 
 func newShareGroup(id GroupID, t *topic, spec GroupSpec, revision uint64) *shareGroup {
-	s := &shareGroup{id: id, topic: t, spec: spec, revision: revision, owner: spec.Owner}
+	s := &shareGroup{id: id, topic: t, spec: spec, revision: revision, limited: revision, owner: spec.Owner}
 	s.stat.seen.Store(-1)
 	s.setLimits(spec.Limits)
 	return s

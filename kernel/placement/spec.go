@@ -33,7 +33,7 @@ type GroupSpec struct {
 	// Start overrides FromStart unless its Kind is 0. It does not affect an existing
 	// group.
 	Start kernel.Position
-	// Limits bound its backlog; nil is none. See Group.SetLimits.
+	// Limits bound its backlog; nil is none. See Batch.Configure.
 	Limits *kernel.Limits
 }
 

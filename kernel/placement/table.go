@@ -87,12 +87,6 @@ func (t *table) share(id GroupID) *shareGroup {
 	return t.groups[id]
 }
 
-func (t *table) hasGroup(topic kernel.TopicID, address kernel.GroupAddress) bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.names[groupName{topic, address.Group}] != nil
-}
-
 func (t *table) partition(id PartitionID) *partition {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
