@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"errors"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -94,7 +95,7 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 	}
 	c := u.ch.c
 	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Err: res.Err})
-	if !kernel.IsQueueFull(res.Err) {
+	if !errors.Is(res.Err, kernel.ErrQueueFull) {
 		u.ch.reportAsyncError(res.Err)
 	}
 }
