@@ -1,24 +1,21 @@
-//go:build unported
-
 package broker
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // once publishes with a session's packet ID and waits for the outcome.
-func (p *pub) once(s *Session, packetID uint16, name, value string) int {
+func (p *pub) once(s *session.Session, packetID uint16, name, value string) int {
 	p.t.Helper()
 	p.next++
-	n, err := p.p.ToTopicQoS2(s, packetID, name, &kernel.Record{Key: []byte(name), Value: []byte(value)}, p.next)
+	n, err := s.PublishQoS2(p.p, packetID, name, &kernel.Record{Key: []byte(name), Value: []byte(value)}, publish.Options{}, p.done, p.next)
 	if err != nil {
 		p.t.Fatalf("publish %s to %s: %v", value, name, err)
 	}
@@ -28,7 +25,7 @@ func (p *pub) once(s *Session, packetID uint16, name, value string) int {
 	return n
 }
 
-func (p *pub) release(s *Session, packetIDs ...uint16) (unknown []uint16) {
+func (p *pub) release(s *session.Session, packetIDs ...uint16) (unknown []uint16) {
 	p.t.Helper()
 	p.next++
 	s.Release(packetIDs, func(list []uint16, err error) {
@@ -45,23 +42,23 @@ func (p *pub) release(s *Session, packetIDs ...uint16) (unknown []uint16) {
 // TestQoS2StoresOncePerPacketID checks that every kind of target gets a message once per
 // use of its packet ID, across reconnects and restarts.
 func TestQoS2StoresOncePerPacketID(t *testing.T) {
-	slow.Skip(t)
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
 	queues := []string{"a/b", "bound"}
 	for _, q := range queues {
-		declare(t, c, QueueSpec{Name: q, Durable: true})
+		declare(t, c, topology.QueueSpec{Name: q, Durable: true})
 	}
 	bind(t, c, "amq.topic", "bound", "a.*")
 	reader, _ := attach(t, c, "reader", true, time.Hour)
 	subscribe(t, reader, "a/+", 1)
-	reader.Detach(time.Hour)
+	detach(reader, time.Hour)
 	viewer, _ := attach(t, c, "viewer", true, 0)
 	_, live := subscribe(t, viewer, "a/b", 1)
 
 	c1 := connect(t, b)
-	s, _ := attach(t, c1, "writer", false, time.Hour)
+	s, _, err := c1.AttachSession(soon(t), session.Request{ClientID: "writer", Expiry: time.Hour}, func() { go c1.Close() })
+	must(t, err)
 	p := publisher(t, c1)
 	for range 2 {
 		if n := p.once(s, 1, "a/b", "1"); n != 4 {
@@ -105,25 +102,20 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 		}
 	}
 	reader, _ = attach(t, c, "reader", false, time.Hour)
-	in := newInbox()
-	a, err := reader.Attach(soon(t), kernel.Subscription{Filter: "a/+", QoS: 1}, 0, in, in)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.Consumer.Credit(100)
+	_, in := subscribe(t, reader, "a/+", 1)
 	if got := in.wait(t, len(want)); !slices.Equal(got, want) {
 		t.Errorf("filter: %q", got)
 	}
 
 	// A clean start forgets the old packet IDs.
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	s, _ = attach(t, c, "writer", true, time.Hour)
 	if unknown := p.release(s, 1); len(unknown) != 1 {
 		t.Error("the packet IDs of the old session remain")
 	}
 	p.once(s, 1, "a/b", "6")
-	s.Detach(0)
-	if names := b.durable.Sessions(); len(names) > 0 {
+	detach(s, 0)
+	if names := sessionStore(t, b).Sessions(); len(names) > 0 {
 		t.Errorf("packet IDs of %q were kept", names)
 	}
 }
@@ -133,7 +125,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 func TestQoS2InNonPersistentSession(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "c", true, 0)
 	p := publisher(t, c)
 	p.once(s, 1, "q", "1")
@@ -150,100 +142,41 @@ func TestQoS2InNonPersistentSession(t *testing.T) {
 	if got := in.wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("%q", got)
 	}
-	if names := b.durable.Sessions(); len(names) > 0 {
+	if names := sessionStore(t, b).Sessions(); len(names) > 0 {
 		t.Errorf("packet IDs of %q are in the log", names)
 	}
-	s.Detach(0)
-	if _, err := p.p.ToTopicQoS2(s, 3, "q", &kernel.Record{}, 99); kernel.CodeOf(err) != kernel.CodeFenced {
+	detach(s, 0)
+	if _, err := s.PublishQoS2(p.p, 3, "q", &kernel.Record{}, publish.Options{}, p.done, 99); kernel.CodeOf(err) != kernel.CodeFenced {
 		t.Errorf("published after the end of the session: %v", err)
 	}
 }
 
-// TestQoS2RepeatWhileInFlight checks that a repeat from another connection gets the
-// outcome of the publish in flight.
-func TestQoS2RepeatWhileInFlight(t *testing.T) {
-	o := &inboundQoS2{b: &Broker{limits: Limits{}.withDefaults()}, next: 1, used: make(map[uint16]*packetIDUse)}
-	h := &Session{s: &sessionEntry{id: "c"}, inbound: o}
-	o.hold(h)
-	first, second := newOutcomes(), newOutcomes()
-	u, _, err := o.begin(h, 5, newSink(first), 1)
-	if u == nil || err != nil {
-		t.Fatal(u, err)
+// TestQoS2WithoutStoredTargets checks that a message that reached only non-durable subscribers
+// is still recognized as a duplicate on the next connection.
+func TestQoS2WithoutStoredTargets(t *testing.T) {
+	c := connect(t, open(t, t.TempDir()))
+	viewer, _ := attach(t, c, "viewer", true, 0)
+	_, live := subscribe(t, viewer, "t", 2)
+	p := publisher(t, c)
+	for range 2 {
+		s, _ := attach(t, c, "c", false, time.Hour)
+		p.once(s, 7, "t", "1")
+		detach(s, time.Hour)
 	}
-	if again, _, err := o.begin(h, 5, newSink(second), 2); again != nil || err != nil {
-		t.Fatal(again, err)
-	}
-	o.Completed(u.key(), kernel.Result{})
-	o.Flush()
-	if res := second.wait(t, 2); res.Err != nil || first.wait(t, 1).Err != nil {
-		t.Fatal(res, first.got)
-	}
-	// A definite failure frees the packet ID. After an unknown outcome the next connection
-	// looks it up.
-	for _, c := range []struct {
-		code  kernel.Code
-		doubt bool
-	}{{kernel.CodeUnavailable, false}, {kernel.CodeUnknown, true}} {
-		u, _, _ = o.begin(h, 6, newSink(first), uint64(c.code))
-		if u == nil {
-			t.Fatalf("after %d: a repeat", c.code)
-		}
-		o.Completed(u.key(), kernel.Result{Err: &kernel.Error{Code: c.code}})
-		if o.uncertain != c.doubt || (o.used[6] != nil) != c.doubt {
-			t.Errorf("code %d: doubt %v, used %v", c.code, o.uncertain, o.used[6])
-		}
-	}
-	o.hold(nil)
-	if _, _, err := o.begin(h, 7, newSink(first), 9); kernel.CodeOf(err) != kernel.CodeFenced {
-		t.Error(err)
-	}
-}
-
-// TestCleanStartThatFails checks that a partly cleared session is not present for the next
-// connection.
-func TestCleanStartThatFails(t *testing.T) {
-	b := open(t, t.TempDir())
-	c := connect(t, b)
-	for i := 0; ; i++ {
-		id := fmt.Sprint("c", i)
-		s, _ := attach(t, c, id, false, time.Hour)
-		subscribe(t, s, "a/"+id, 1)
-		s.Detach(time.Hour)
-		e, err := c.tenant.entry(id)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(soon(t))
-		cancel()
-		e.mu.Lock()
-		err = e.begin(ctx, &AttachRequest{Expiry: time.Hour}, 1, false, "guest")
-		e.mu.Unlock()
-		if err == nil {
-			continue // the commit was faster
-		}
-		if kernel.CodeOf(err) != kernel.CodeUnknown {
-			t.Fatal(errors.Unwrap(err))
-		}
-		s, present := attach(t, c, id, false, time.Hour)
-		if present || len(s.State().Subscriptions) > 0 {
-			t.Errorf("present %v with %v", present, s.State().Subscriptions)
-		}
-		s.Detach(0)
-		return
-	}
+	live.wait(t, 1)
 }
 
 // TestPacketIDsAreBounded checks that unreleased packet IDs are limited per session and in
 // total, and that releasing or discarding them frees capacity.
 func TestPacketIDsAreBounded(t *testing.T) {
-	b := open(t, t.TempDir(), func(c *Config) { c.Limits.PacketIDs, c.Limits.AllPacketIDs = 3, 5 })
+	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Sessions.PacketIDs, c.Limits.Sessions.AllPacketIDs = 3, 5 })
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "a", false, time.Hour)
 	p := publisher(t, c)
-	full := func(s *Session, packetID uint16) {
+	full := func(s *session.Session, packetID uint16) {
 		t.Helper()
-		_, err := p.p.ToTopicQoS2(s, packetID, "q", &kernel.Record{Key: []byte("q")}, 99)
+		_, err := s.PublishQoS2(p.p, packetID, "q", &kernel.Record{Key: []byte("q")}, publish.Options{}, p.done, 99)
 		wantCode(t, err, kernel.CodeLimit)
 	}
 	for n := range uint16(3) {
@@ -257,19 +190,25 @@ func TestPacketIDsAreBounded(t *testing.T) {
 	p.once(s2, 1, "q", "x")
 	p.once(s2, 2, "q", "x")
 	full(s2, 3)
-	s.Detach(0)
+	detach(s, 0)
 	p.once(s2, 3, "q", "x")
 	full(s2, 4)
-	s2.Detach(0)
-	if n := b.packetIDs.Load(); n != 0 {
-		t.Fatalf("%d packet IDs belong to no session, want 0", n)
+	detach(s2, 0)
+	for _, use := range []struct {
+		id string
+		n  uint16
+	}{{"c", 3}, {"d", 2}} { // all capacity is free again
+		s, _ = attach(t, c, use.id, false, 0)
+		for n := range use.n {
+			p.once(s, n+1, "q", "x")
+		}
 	}
 }
 
 // TestPacketIDsAreDeletedWithTenant checks that deleting a tenant deletes its packet IDs.
 func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	b := open(t, t.TempDir())
-	if err := b.PutTenant(soon(t), kernel.Tenant{Name: "a"}); err != nil {
+	if err := b.Topology.PutTenant(soon(t), kernel.Tenant{Name: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.PutPermission(soon(t), kernel.Permission{Tenant: "a", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}); err != nil {
@@ -279,72 +218,16 @@ func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "s", false, time.Hour)
 	publisher(t, c).once(s, 1, "q", "x")
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	c.Close()
-	if got := b.durable.Sessions(); len(got) != 1 {
+	if got := sessionStore(t, b).Sessions(); len(got) != 1 {
 		t.Fatalf("%q", got)
 	}
-	if err := b.DropTenant(soon(t), "a"); err != nil {
+	if err := b.Topology.DropTenant(soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.durable.Sessions(); len(got) != 0 || b.packetIDs.Load() != 0 {
-		t.Fatalf("%q, %d", got, b.packetIDs.Load())
-	}
-}
-
-// flushedOutcomes records flushed outcomes. It calls before ahead of each outcome.
-type flushedOutcomes struct {
-	before       func()
-	waiting, got []error
-}
-
-func (f *flushedOutcomes) Completed(_ uint64, res kernel.Result) {
-	f.before()
-	f.waiting = append(f.waiting, res.Err)
-}
-
-func (f *flushedOutcomes) Flush() { f.got, f.waiting = append(f.got, f.waiting...), nil }
-
-// TestRepeatAfterUnknownOutcome checks that the repeat is not confirmed while the message
-// may be missing, and that an outcome is flushed even if another data group flushed just
-// before it.
-func TestRepeatAfterUnknownOutcome(t *testing.T) {
-	_, b := serveNode(t)
-	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, time.Hour)
-	o := s.inbound
-	heard := &flushedOutcomes{before: o.Flush}
-	to := c.Publisher(heard).sink
-	u, _, err := o.begin(s, 7, to, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	o.Completed(u.key(), kernel.Result{Err: kernel.Errorf(kernel.CodeUnknown, "", "", "the leadership is lost")})
-	if o.Flush(); len(heard.got) != 1 {
-		t.Error("the outcome is not flushed")
-	}
-	if _, _, err := o.begin(s, 7, to, 2); err != nil || len(heard.got) != 2 || heard.got[1] == nil || kernel.CodeOf(heard.got[1]) != kernel.CodeUnknown {
-		t.Errorf("the repeat: %v, outcomes %v", err, heard.got)
-	}
-}
-
-// TestSessionPublishesAreSerialized checks that a publish of a connection that was taken
-// over cannot reach the log after its successor's, where it would be confirmed and dropped
-// as a duplicate.
-func TestSessionPublishesAreSerialized(t *testing.T) {
-	_, b := serveNode(t)
-	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, time.Hour)
-	heard := &flushedOutcomes{before: func() { // runs inside the call, since the message has no target
-		if s.inbound.publishMu.TryLock() {
-			s.inbound.publishMu.Unlock()
-			t.Error("another publish could begin")
-		}
-	}}
-	if _, err := c.Publisher(heard).ToTopicQoS2(s, 1, "nowhere", &kernel.Record{}, 1); err != nil || len(heard.got) != 1 {
-		t.Errorf("%v, outcomes %v", err, heard.got)
-	}
+	until(t, "the packet IDs are deleted", func() bool { return len(sessionStore(t, b).Sessions()) == 0 })
 }

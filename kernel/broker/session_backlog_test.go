@@ -1,79 +1,82 @@
-//go:build unported
-
 package broker
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // TestSessionBacklog checks that a session's backlog is limited by bytes and age across
 // restarts. The oldest messages are dropped, and other sessions on the same filter are
 // unaffected.
 func TestSessionBacklog(t *testing.T) {
-	clock, dir := &clockAt{}, t.TempDir()
-	limit := func(c *Config) {
-		c.Now, c.Limits.BacklogBytes, c.Limits.BacklogAge = clock.now, 5000, 64*time.Hour
+	clock, start, dir := &clockAt{}, time.Now(), t.TempDir()
+	limit := func(c *Config) { // the limits are checked every 10 ms, and the clock moves only when advanced
+		c.Now, c.Limits.Sessions.BacklogBytes, c.Limits.Sessions.BacklogAge = func() time.Time { return start.Add(time.Duration(clock.ahead.Load())) }, 5000, 640*time.Millisecond
 	}
 	b := open(t, dir, limit)
 	for _, id := range []string{"away", "reads"} {
 		s, _ := attach(t, connect(t, b), id, true, kernel.SessionForever)
 		subscribe(t, s, "x/#", 1)
-		s.Detach(kernel.SessionForever)
+		detach(s, kernel.SessionForever)
 	}
 	p := publisher(t, connect(t, b))
 	for i := range 100 {
 		p.topic("x/1", fmt.Sprintf("%03d", i)+strings.Repeat("-", 100))
 	}
-	b.backlogs.sweep()
-	left := func(b *Broker, id string) []string {
+	backlog := func(id string) int64 {
+		topic, g := view.Lookup(b.View.State(), kernel.SessionAddress("/", id, kernel.Filter, "x/#"))
+		store := storeOf(t, b, topic)
+		info, _ := store.GroupByName(topic.ID, g.Address.Group)
+		ready, held, _ := store.Count(info.ID)
+		return ready + held
+	}
+	left := func(id string) []string {
 		t.Helper()
 		s, present := attach(t, connect(t, b), id, false, kernel.SessionForever)
 		if !present {
 			t.Fatal("the session was deleted")
 		}
-		in := newInbox()
-		a, err := s.Attach(soon(t), kernel.Subscription{Filter: "x/#", QoS: 1}, 0, in, in)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ready, held, _ := b.durable.Count(mustFind(t, b, id).id)
-		a.Consumer.Credit(1000)
-		got := slices.Clone(in.wait(t, int(ready+held)))
-		s.Detach(kernel.SessionForever)
-		return got
+		n := backlog(id)
+		_, in := subscribe(t, s, "x/#", 1)
+		defer detach(s, kernel.SessionForever)
+		return in.wait(t, int(n))
 	}
-	got := left(b, "away")
+	// marked advances the clock and waits until a sweep has recorded the topic's end.
+	marked := func(d time.Duration) {
+		clock.add(d)
+		until(t, "the end offset is recorded", func() (found bool) {
+			must(t, sessionStore(t, b).Iterate([]byte("a/"), func(_, value []byte) error {
+				var m sessionpb.Marks
+				err := proto.Unmarshal(value, &m)
+				found = err == nil && m.Marks[len(m.Marks)-1].At == start.Add(time.Duration(clock.ahead.Load())).UnixMilli()
+				return err
+			}))
+			return found
+		})
+	}
+	marked(10 * time.Millisecond)
+	marked(10 * time.Millisecond) // a sweep that began after the last publish
+	got := left("away")
 	if n := len(got); n < 20 || n > 45 || !strings.HasPrefix(got[n-1], "099") {
 		t.Errorf("%d are left", n)
 	}
-	if n := b.node.Discards.Count(kernel.DiscardSessionBacklog); n != uint64(2*(100-len(got))) {
+	if n := b.Node.Discards.Count(kernel.DiscardSessionBacklog); n != uint64(2*(100-len(got))) {
 		t.Errorf("%d dropped", n)
 	}
-	before := len(got)
-	clock.add(40 * time.Hour)
 	p.topic("x/1", "young")
-	b.backlogs.sweep()
+	marked(400 * time.Millisecond)
 	shut(t, b)
 	b = open(t, dir, limit)
-	clock.add(25 * time.Hour) // the messages of the first sweep are now 65 hours old
-	b.backlogs.sweep()
-	if got := left(b, "away"); len(got) != 1 || got[0] != "young" {
-		t.Errorf("%d of %d are left", len(got), before+1)
+	marked(250 * time.Millisecond) // the first messages are now 650 ms old
+	if got := left("away"); len(got) != 1 || got[0] != "young" {
+		t.Errorf("%d are left, want only the young message", len(got))
 	}
-}
-
-func mustFind(t *testing.T, b *Broker, id string) *group {
-	t.Helper()
-	tn, _ := b.tenant("/")
-	g, ok := tn.find(kernel.SessionAddress("/", id, kernel.Filter, "x/#"))
-	if !ok {
-		t.Fatal("no group")
-	}
-	return g
 }

@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -7,9 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // TestSessionHasAnOwner checks that only an administrator can take over or clear another
@@ -20,13 +22,13 @@ func TestSessionHasAnOwner(t *testing.T) {
 	alice, mallory := userOf(t, b, "alice", ".*", ".*", ".*"), userOf(t, b, "mallory", ".*", ".*", ".*")
 	refused := func(clean bool) {
 		t.Helper()
-		_, _, err := mallory.AttachSession(soon(t), AttachRequest{ClientID: "dev", Clean: clean, Expiry: time.Hour}, nil)
+		_, _, err := mallory.AttachSession(soon(t), session.Request{ClientID: "dev", Clean: clean, Expiry: time.Hour}, nil)
 		wantCode(t, err, kernel.CodeLocked)
 	}
 	s, _ := attach(t, alice, "dev", false, time.Hour)
 	subscribe(t, s, "a/#", 1)
 	refused(false)
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	refused(false)
 	refused(true)
 	shut(t, b)
@@ -42,15 +44,15 @@ func TestSessionHasAnOwner(t *testing.T) {
 	mallory = reconnect("mallory")
 	refused(true)
 	s, present := attach(t, reconnect("alice"), "dev", false, time.Hour)
-	if !present || len(s.State().Subscriptions) != 1 {
-		t.Errorf("alice's session: %v, %v", present, s.State())
+	if !present || len(s.Resume().Subscriptions) != 1 {
+		t.Errorf("alice's session: %v, %v", present, s.Resume())
 	}
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	if s, present = attach(t, connect(t, b), "dev", false, time.Hour); !present {
 		t.Error("an administrator could not take over the session")
 	}
-	s.Detach(time.Hour)
-	_, _, err := reconnect("alice").AttachSession(soon(t), AttachRequest{ClientID: "dev", Expiry: time.Hour}, nil)
+	detach(s, time.Hour)
+	_, _, err := reconnect("alice").AttachSession(soon(t), session.Request{ClientID: "dev", Expiry: time.Hour}, nil)
 	wantCode(t, err, kernel.CodeLocked)
 }
 
@@ -59,18 +61,17 @@ func TestSessionHasAnOwner(t *testing.T) {
 func TestSessionWithoutOwner(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
-	key := session.SessionKey("/", "old")
-	if err := b.durable.Put(soon(t), []placement.KV{{Key: key, Value: session.Record{Expiry: time.Hour}.Append(nil)}}); err != nil {
-		t.Fatal(err)
-	}
+	value, err := proto.Marshal(&sessionpb.Session{Epoch: 1, Since: 1, Durable: true, Expiry: int64(time.Hour)})
+	must(t, err)
+	must(t, sessionStore(t, b).Put(soon(t), []placement.KV{{Key: []byte("s//\x00old"), Value: value}}))
 	shut(t, b)
 	b = open(t, dir)
 	s, present := attach(t, userOf(t, b, "alice", ".*", ".*", ".*"), "old", false, time.Hour)
 	if !present {
 		t.Error("the session is not there")
 	}
-	s.Detach(time.Hour)
-	_, _, err := userOf(t, b, "mallory", ".*", ".*", ".*").AttachSession(soon(t), AttachRequest{ClientID: "old", Expiry: time.Hour}, nil)
+	detach(s, time.Hour)
+	_, _, err = userOf(t, b, "mallory", ".*", ".*", ".*").AttachSession(soon(t), session.Request{ClientID: "old", Expiry: time.Hour}, nil)
 	wantCode(t, err, kernel.CodeLocked)
 }
 
@@ -80,16 +81,16 @@ func TestSessionsAreDeletedWithUser(t *testing.T) {
 	b := open(t, t.TempDir())
 	alice := userOf(t, b, "alice", ".*", ".*", ".*")
 	s, _ := attach(t, alice, "away", false, time.Hour)
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	there, _ := attach(t, alice, "there", false, time.Hour)
 	if err := b.DropUser(soon(t), "alice"); err != nil {
 		t.Fatal(err)
 	}
-	there.Detach(time.Hour) // as its connection would when closed
+	detach(there, time.Hour) // as its connection would when closed
 	again := userOf(t, b, "alice", ".*", ".*", ".*")
 	for _, id := range []string{"away", "there"} {
 		if s, present := attach(t, again, id, false, time.Hour); present {
-			t.Errorf("%s exists: %v", id, s.State())
+			t.Errorf("%s exists: %v", id, s.Resume())
 		}
 	}
 }
@@ -102,15 +103,15 @@ func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 	low, high := userOf(t, b, "low", "^$", "^$", `^amq\.topic$`), userOf(t, b, "high", ".*", ".*", ".*")
 	shared := userOf(t, b, "shared", "^$", "^$", `^(amq\.topic|\$share/g/q)$`)
 	for _, c := range []*Conn{low, high, shared} {
-		s, _ := attach(t, c, c.identity.User, false, time.Hour)
+		s, _ := attach(t, c, c.Identity().User, false, time.Hour)
 		filter := "q"
 		if c == shared {
 			filter = "$share/g/q"
 		}
 		subscribe(t, s, filter, 1)
-		s.Detach(time.Hour)
+		detach(s, time.Hour)
 	}
-	declare(t, admin, QueueSpec{Name: "q", Durable: true})
+	declare(t, admin, topology.QueueSpec{Name: "q", Durable: true})
 	p := publisher(t, admin)
 	for i := range 3 {
 		p.exchange("", "q", fmt.Sprint("secret", i))
@@ -127,20 +128,15 @@ func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 		{high, []string{"secret0", "secret1", "secret2", "open"}},
 		{shared, []string{"open"}},
 	} {
-		s, present := attach(t, tc.conn, tc.conn.identity.User, false, time.Hour)
-		subs := s.State().Subscriptions
+		s, present := attach(t, tc.conn, tc.conn.Identity().User, false, time.Hour)
+		subs := s.Resume().Subscriptions
 		if !present || len(subs) != 1 {
-			t.Fatalf("%s: %v, %v", tc.conn.identity.User, present, subs)
+			t.Fatalf("%s: %v, %v", tc.conn.Identity().User, present, subs)
 		}
-		in := newInbox()
-		a, err := s.Attach(soon(t), subs[0], 1, in, in)
-		if err != nil {
-			t.Fatal(err)
-		}
-		a.Consumer.Credit(10)
+		_, in := subscribe(t, s, subs[0].Filter, subs[0].QoS)
 		if got := in.wait(t, len(tc.want)); fmt.Sprint(got) != fmt.Sprint(tc.want) {
-			t.Errorf("%s: %v, want %v", tc.conn.identity.User, got, tc.want)
+			t.Errorf("%s: %v, want %v", tc.conn.Identity().User, got, tc.want)
 		}
-		s.Detach(time.Hour)
+		detach(s, time.Hour)
 	}
 }

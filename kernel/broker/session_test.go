@@ -1,30 +1,47 @@
-//go:build unported
-
 package broker
 
 import (
 	"fmt"
-	"runtime"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
-func attach(t testing.TB, c *Conn, id string, clean bool, expiry time.Duration) (*Session, bool) {
+func attach(t testing.TB, c *Conn, id string, clean bool, expiry time.Duration) (*session.Session, bool) {
 	t.Helper()
-	s, present, err := c.AttachSession(soon(t), AttachRequest{ClientID: id, Clean: clean, Expiry: expiry}, nil)
+	s, present, err := c.AttachSession(soon(t), session.Request{ClientID: id, Clean: clean, Expiry: expiry}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return s, present
 }
 
-func subscribe(t testing.TB, s *Session, filter string, qos byte) (*Attachment, *inbox) {
-	t.Helper()
+func detach(s *session.Session, expiry time.Duration) { s.Detach(session.Ending{Expiry: expiry}) }
+
+func trySubscribe(t testing.TB, s *session.Session, filter string, qos byte) (session.Subscribed, *inbox, error) {
 	in := newInbox()
-	a, err := s.Subscribe(soon(t), kernel.Subscription{Filter: filter, QoS: qos}, 0, in, in)
+	out, err := s.Subscribe(soon(t), []session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: qos}, To: in, Live: in}})
+	if err != nil {
+		return session.Subscribed{}, in, err
+	}
+	return out[0], in, out[0].Err
+}
+
+// subscribe adds or resumes a subscription, with credit for 100 deliveries.
+func subscribe(t testing.TB, s *session.Session, filter string, qos byte) (session.Subscribed, *inbox) {
+	t.Helper()
+	a, in, err := trySubscribe(t, s, filter, qos)
 	if err != nil {
 		t.Fatalf("subscribe %s: %v", filter, err)
 	}
@@ -32,6 +49,24 @@ func subscribe(t testing.TB, s *Session, filter string, qos byte) (*Attachment, 
 		a.Consumer.Credit(100)
 	}
 	return a, in
+}
+
+// sessionStore returns the store that holds the sessions of the default tenant.
+func sessionStore(t testing.TB, b *Broker) *placement.Group {
+	t.Helper()
+	return storeOf(t, b, &kernel.Topic{Location: view.Home(b.View.State(), kernel.DefaultTenant)})
+}
+
+// storedSession returns the record of a session in the default tenant, or nil.
+func storedSession(t testing.TB, b *Broker, id string) *sessionpb.Session {
+	t.Helper()
+	value, err := sessionStore(t, b).Get([]byte("s/" + kernel.SessionName(kernel.DefaultTenant, id)))
+	if must(t, err); value == nil {
+		return nil
+	}
+	r := &sessionpb.Session{}
+	must(t, proto.Unmarshal(value, r))
+	return r
 }
 
 func TestNonDurableSubscriptions(t *testing.T) {
@@ -53,7 +88,7 @@ func TestNonDurableSubscriptions(t *testing.T) {
 		t.Error("a non-durable subscription stores messages")
 	}
 	// A subscription without wildcards also receives writes to the queue of its name.
-	declare(t, c, QueueSpec{Name: "a/b", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "a/b", Durable: true})
 	p.exchange("", "a/b", "3")
 	for _, in := range []*inbox{wild, all} {
 		if got := in.wait(t, 2); !slices.Equal(got, []string{"a/b=1", "a/b=2"}) {
@@ -74,11 +109,11 @@ func TestNonDurableSubscriptions(t *testing.T) {
 	if existed, err := s.Unsubscribe(soon(t), "#"); err != nil || existed[0] {
 		t.Error(existed, err)
 	}
-	s.Detach(0)
+	detach(s, 0)
 	if n := p.topic("a/c", "5"); n != 0 {
 		t.Errorf("a non-durable subscription outlived its session: %d", n)
 	}
-	_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: "x"}, 0, exact, exact)
+	_, _, err := trySubscribe(t, s, "x", 0)
 	wantCode(t, err, kernel.CodeFenced)
 }
 
@@ -102,21 +137,16 @@ func TestDurableSession(t *testing.T) {
 	if n := p.exchange("amq.topic", "plain.name", "y"); n != 1 {
 		t.Errorf("a subscribed name is not reached by key: %d", n)
 	}
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	p.topic("a/2", "2")
 	p.topic("a/3", "3")
 
 	c2 := connect(t, b)
 	s, present = attach(t, c2, "c", false, time.Hour)
-	if !present || len(s.State().Subscriptions) != 2 {
-		t.Fatalf("present %v, %+v", present, s.State())
+	if !present || len(s.Resume().Subscriptions) != 2 {
+		t.Fatalf("present %v, %+v", present, s.Resume())
 	}
-	in = newInbox()
-	a, err := s.Attach(soon(t), kernel.Subscription{Filter: "a/+", QoS: 1}, 0, in, in)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.Consumer.Credit(10)
+	a, in = subscribe(t, s, "a/+", 1)
 	if got := in.wait(t, 3); !slices.Equal(got, []string{"1", "2", "3"}) {
 		t.Errorf("got %q", got)
 	}
@@ -136,16 +166,14 @@ func TestDurableSession(t *testing.T) {
 	if n := p.topic("a/6", "6"); n != 0 {
 		t.Errorf("the filter topic outlived its last reader: %d", n)
 	}
-	_, err = s.Attach(soon(t), kernel.Subscription{Filter: "a/+"}, 0, in, in)
-	wantCode(t, err, kernel.CodeNotFound)
 
 	// A clean start discards the rest.
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	s, present = attach(t, c2, "c", true, 0)
-	if present || len(s.State().Subscriptions) != 0 {
-		t.Errorf("present %v, %+v", present, s.State())
+	if present || len(s.Resume().Subscriptions) != 0 {
+		t.Errorf("present %v, %+v", present, s.Resume())
 	}
-	if _, ok := c.tenant.table.Load().Topic(kernel.Linked, "plain/name"); ok {
+	if _, ok := c.Tenant().Table().Topic(kernel.Linked, "plain/name"); ok {
 		t.Error("a topic made by a subscription outlived it")
 	}
 }
@@ -155,7 +183,7 @@ func TestManySessionsOneFilter(t *testing.T) {
 	c := connect(t, b)
 	const n = 20
 	boxes := make([]*inbox, n)
-	sessions := make([]*Session, n)
+	sessions := make([]*session.Session, n)
 	for i := range n {
 		sessions[i], _ = attach(t, connect(t, b), fmt.Sprintf("c%d", i), true, time.Hour)
 		_, boxes[i] = subscribe(t, sessions[i], "s/#", 1)
@@ -168,7 +196,7 @@ func TestManySessionsOneFilter(t *testing.T) {
 		in.wait(t, 1)
 	}
 	for _, s := range sessions {
-		s.Detach(0)
+		detach(s, 0)
 	}
 	if got := p.topic("s/1", "m"); got != 0 {
 		t.Errorf("matched %d", got)
@@ -180,17 +208,17 @@ func TestShareSubscriptions(t *testing.T) {
 	c := connect(t, b)
 	s1, _ := attach(t, connect(t, b), "c1", true, 0)
 	s2, _ := attach(t, connect(t, b), "c2", true, time.Hour)
-	_, err := s1.Subscribe(soon(t), kernel.Subscription{Filter: "$queue/none", QoS: 1}, 0, newInbox(), newInbox())
+	_, _, err := trySubscribe(t, s1, "$queue/none", 1)
 	wantCode(t, err, kernel.CodeNotFound)
 	_, in1 := subscribe(t, s1, "$share/g/t/+", 1)
 	subscribe(t, s2, "$share/g/t/+", 0)
-	s2.Detach(time.Hour)
+	detach(s2, time.Hour)
 	p := publisher(t, c)
 	if n := p.topic("t/1", "1"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
 	in1.wait(t, 1)
-	s1.Detach(0)
+	detach(s1, 0)
 	// c2 is offline, but its subscription keeps the group alive.
 	p.topic("t/2", "2")
 	info, err := c.Queue("$share/g/t/+")
@@ -205,13 +233,13 @@ func TestShareSubscriptions(t *testing.T) {
 	wantCode(t, err, kernel.CodeNotFound)
 
 	// The group is also a queue. Once declared, it outlives its subscriptions.
-	declare(t, c, QueueSpec{Name: "jobs", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "jobs", Durable: true})
 	subscribe(t, s2, "$share/jobs/jobs", 1)
 	subscribe(t, s2, "$queue/jobs", 1)
 	if info, _ := c.Queue("jobs"); info.Consumers != 2 {
 		t.Errorf("%+v", info)
 	}
-	s2.Detach(0)
+	detach(s2, 0)
 	if info, err := c.Queue("jobs"); err != nil || info.Consumers != 0 {
 		t.Errorf("%+v, %v", info, err)
 	}
@@ -220,9 +248,9 @@ func TestShareSubscriptions(t *testing.T) {
 func TestHiddenTopics(t *testing.T) {
 	b := open(t, t.TempDir())
 	c, other := connect(t, b), connect(t, b)
-	declare(t, c, QueueSpec{Name: "reply", Exclusive: true})
+	declare(t, c, topology.QueueSpec{Name: "reply", Exclusive: true})
 	s, _ := attach(t, other, "spy", true, time.Hour)
-	_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: "$queue/reply", QoS: 1}, 0, newInbox(), newInbox())
+	_, _, err := trySubscribe(t, s, "$queue/reply", 1)
 	wantCode(t, err, kernel.CodeLocked)
 	p := publisher(t, other)
 	if n := p.topic("reply", "x"); n != 0 {
@@ -238,7 +266,7 @@ func TestHiddenTopics(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"", "a/#/b", "a+/b", "a/b#", "x\x00"} {
-		_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: bad, QoS: 1}, 0, newInbox(), newInbox())
+		_, _, err := trySubscribe(t, s, bad, 1)
 		wantCode(t, err, kernel.CodeInvalidName)
 	}
 }
@@ -246,24 +274,23 @@ func TestHiddenTopics(t *testing.T) {
 func TestTakeover(t *testing.T) {
 	b := open(t, t.TempDir())
 	first, second := connect(t, b), connect(t, b)
-	var s1 *Session
 	told := make(chan struct{})
-	s1, _, err := first.AttachSession(soon(t), AttachRequest{ClientID: "c", Clean: true, Expiry: time.Hour}, func() { close(told) })
+	s1, _, err := first.AttachSession(soon(t), session.Request{ClientID: "c", Clean: true, Expiry: time.Hour}, func() { close(told) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	subscribe(t, s1, "x/#", 1)
 	go func() {
 		<-told
-		s1.Detach(time.Hour)
+		detach(s1, time.Hour)
 	}()
 	s2, present := attach(t, second, "c", false, time.Hour)
 	if !present {
 		t.Error("the session was not kept")
 	}
-	s1.Detach(0) // a repeated, late detach has no effect
-	if len(s2.State().Subscriptions) != 1 {
-		t.Errorf("%+v", s2.State())
+	detach(s1, 0) // a repeated, late detach has no effect
+	if len(s2.Resume().Subscriptions) != 1 {
+		t.Errorf("%+v", s2.Resume())
 	}
 	// Closing the connection detaches the session.
 	second.Close()
@@ -282,18 +309,8 @@ func TestExpiryTimer(t *testing.T) {
 	b := open(t, t.TempDir())
 	s, _ := attach(t, connect(t, b), "c", true, time.Millisecond)
 	subscribe(t, s, "x/#", 1)
-	e := s.s
-	s.Detach(time.Millisecond)
-	gone := func() bool {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		return e.gone
-	}
-	for limit := soon(t); !gone(); runtime.Gosched() {
-		if limit.Err() != nil {
-			t.Fatal("the session did not expire")
-		}
-	}
+	detach(s, time.Millisecond)
+	until(t, "the session has expired", func() bool { return storedSession(t, b, "c") == nil })
 	if n := publisher(t, connect(t, b)).topic("x/1", "m"); n != 0 {
 		t.Errorf("its topic outlived it: %d", n)
 	}
@@ -303,43 +320,46 @@ func TestExpiryTimer(t *testing.T) {
 // ordered, independent results. The last of two equal filters wins.
 func TestSubscribeAll(t *testing.T) {
 	dir := t.TempDir()
-	b := open(t, dir, func(c *Config) { c.Limits.Subscriptions = 102 })
+	b := open(t, dir, func(c *Config) { c.Limits.Sessions.Subscriptions = 102 })
 	c := connect(t, b)
 	s, _ := attach(t, c, "many", false, time.Hour)
 	in := newInbox()
-	spec := func(filter string, qos byte, id uint32) SubscribeSpec {
-		return SubscribeSpec{Subscription: kernel.Subscription{Filter: filter, QoS: qos, Identifier: id}, To: in, Live: in}
+	spec := func(filter string, qos byte, id uint32) session.Spec {
+		return session.Spec{Subscription: kernel.Subscription{Filter: filter, QoS: qos, Identifier: id}, To: in, Live: in}
 	}
-	var specs []SubscribeSpec
+	var specs []session.Spec
 	for i := range 100 {
 		specs = append(specs, spec(fmt.Sprintf("many/%d/+", i), 1, 0))
 	}
-	before := b.node.WAL.Stats().Syncs
-	for i, r := range s.SubscribeAll(soon(t), specs) {
-		if r.Err != nil || r.Attachment.Consumer == nil || r.Attachment.Subscription.Filter != specs[i].Subscription.Filter {
+	before := b.Node.WAL.Stats().Syncs
+	results, err := s.Subscribe(soon(t), specs)
+	must(t, err)
+	for i, r := range results {
+		if r.Err != nil || r.Consumer == nil {
 			t.Fatalf("%d: %+v", i, r)
 		}
 	}
 	// Subscribing one by one costs 4 syncs each.
-	if n := b.node.WAL.Stats().Syncs - before; n > 200 {
+	if n := b.Node.WAL.Stats().Syncs - before; n > 200 {
 		t.Errorf("%d syncs for %d subscriptions", n, len(specs))
 	}
-	mixed := s.SubscribeAll(soon(t), []SubscribeSpec{
+	mixed, err := s.Subscribe(soon(t), []session.Spec{
 		spec("twice", 1, 1), spec("$queue/missing", 1, 0), spec("a/#/b", 1, 0), spec("twice", 1, 2), spec("$share/g/x", 1, 0), spec("one/too/many", 1, 0),
 	})
+	must(t, err)
 	want := []kernel.Code{0, kernel.CodeNotFound, kernel.CodeInvalidName, 0, 0, kernel.CodeLimit}
 	for i, r := range mixed {
-		if want[i] == 0 != (r.Err == nil) || want[i] == 0 != (r.Attachment != nil) || want[i] != 0 && kernel.CodeOf(r.Err) != want[i] {
+		if want[i] == 0 != (r.Err == nil) || want[i] == 0 != (r.Consumer != nil) || want[i] != 0 && kernel.CodeOf(r.Err) != want[i] {
 			t.Errorf("%d: %+v, want code %d", i, r, want[i])
 		}
 	}
-	if mixed[0].Attachment.Consumer == mixed[3].Attachment.Consumer {
+	if mixed[0].Consumer == mixed[3].Consumer {
 		t.Error("a replaced subscription kept its member")
 	}
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	shut(t, b)
 	s, present := attach(t, connect(t, open(t, dir)), "many", false, time.Hour)
-	state := s.State().Subscriptions
+	state := s.Resume().Subscriptions
 	if !present || len(state) != 102 {
 		t.Errorf("present %v, %d subscriptions", present, len(state))
 	}
@@ -348,7 +368,119 @@ func TestSubscribeAll(t *testing.T) {
 			t.Errorf("%+v", sub)
 		}
 	}
-	wantCode(t, s.SubscribeAll(soon(t), []SubscribeSpec{spec("a/#/b", 0, 0)})[0].Err, kernel.CodeInvalidName)
-	s.Detach(0)
-	wantCode(t, s.SubscribeAll(soon(t), specs[:1])[0].Err, kernel.CodeFenced)
+	_, _, err = trySubscribe(t, s, "a/#/b", 0)
+	wantCode(t, err, kernel.CodeInvalidName)
+	detach(s, 0)
+	_, err = s.Subscribe(soon(t), specs[:1])
+	wantCode(t, err, kernel.CodeFenced)
+}
+
+// TestTakeoverStorm checks that rapid takeovers are rate-limited, the session stays
+// present, and each repeated message is stored once.
+func TestTakeoverStorm(t *testing.T) {
+	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Sessions.Takeovers = 6000 })
+	c := connect(t, b)
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	s, _ := attach(t, c, "c", false, time.Hour)
+	detach(s, time.Hour)
+	const clients, rounds = 3, 15
+	var wg sync.WaitGroup
+	for range clients {
+		wg.Go(func() {
+			for round := range rounds {
+				c := connect(t, b)
+				var h *session.Session
+				var mu sync.Mutex
+				taken := func() {
+					go func() { // from another goroutine, like a front-end
+						mu.Lock()
+						defer mu.Unlock()
+						if h != nil {
+							detach(h, time.Hour)
+						}
+					}()
+				}
+				mu.Lock()
+				var present bool
+				var err error
+				h, present, err = c.AttachSession(soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, taken)
+				if err == nil {
+					_, err = h.PublishQoS2(c.Publisher(nil), uint16(round+1), "q", &kernel.Record{Key: []byte("q")}, publish.Options{}, newOutcomes(), 1)
+				}
+				mu.Unlock()
+				if err != nil && kernel.CodeOf(err) != kernel.CodeFenced {
+					t.Error(err)
+				}
+				if h != nil && !present {
+					t.Error("the session is lost")
+				}
+			}
+		})
+	}
+	wg.Wait()
+	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 1000)
+	in.wait(t, rounds)
+}
+
+func TestTakeoverRateLimit(t *testing.T) {
+	clock := &clockAt{}
+	b := open(t, t.TempDir(), func(c *Config) { c.Now, c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = clock.now, 1, 2 })
+	take := func() error {
+		c := connect(t, b)
+		_, _, err := c.AttachSession(soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() { go c.Close() })
+		return err
+	}
+	for range 3 { // the first is no takeover
+		must(t, take())
+	}
+	for range 3 { // a refused attempt does not extend the wait
+		wantCode(t, take(), kernel.CodeLimit)
+	}
+	clock.add(time.Minute)
+	must(t, take())
+}
+
+// TestSessionExpirySurvivesRestart checks that expiry counts from the disconnect.
+func TestSessionExpirySurvivesRestart(t *testing.T) {
+	clock, dir := &clockAt{}, t.TempDir()
+	b := open(t, dir, func(c *Config) { c.Now = clock.now })
+	for id, expiry := range map[string]time.Duration{"short": time.Hour, "long": 2 * time.Hour} {
+		s, _ := attach(t, connect(t, b), id, true, expiry)
+		subscribe(t, s, id+"/#", 1)
+		detach(s, expiry)
+	}
+	shut(t, b)
+	clock.add(90 * time.Minute)
+	b = open(t, dir, func(c *Config) { c.Now = clock.now })
+	until(t, "the expired session is deleted", func() bool { return storedSession(t, b, "short") == nil })
+	p := publisher(t, connect(t, b))
+	if short, long := p.topic("short/1", "m"), p.topic("long/1", "m"); short != 0 || long != 1 {
+		t.Errorf("matched %d for the expired session and %d for the other, want 0 and 1", short, long)
+	}
+}
+
+// TestResumeRepairsShareGroups checks that a stored subscription gets its share group and its
+// holder back, which a leader may have failed to create.
+func TestResumeRepairsShareGroups(t *testing.T) {
+	b := open(t, t.TempDir())
+	c := connect(t, b)
+	s, _ := attach(t, c, "c", true, time.Hour)
+	filters := []string{"a/#", "$share/g/b/#"}
+	for _, filter := range filters {
+		subscribe(t, s, filter, 1)
+	}
+	detach(s, time.Hour)
+	must(t, b.Topology.Unsubscribe(soon(t), "c", []topology.SubscriptionGroup{
+		{Address: kernel.SessionAddress("/", "c", kernel.Filter, "a/#")},
+		{Address: kernel.GroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}},
+	}))
+	s, _ = attach(t, c, "c", false, time.Hour)
+	for _, filter := range filters {
+		subscribe(t, s, filter, 1)
+	}
+	detach(s, time.Hour)
+	p := publisher(t, c)
+	if private, shared := p.topic("a/1", "m"), p.topic("b/1", "m"); private != 1 || shared != 1 {
+		t.Errorf("matched %d private and %d shared groups, want 1 each", private, shared)
+	}
 }

@@ -1,9 +1,6 @@
-//go:build unported
-
 package broker
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"time"
@@ -41,53 +38,36 @@ func (w *wills) want(values ...string) {
 }
 
 // client attaches a session that allows takeover, with a will unless value is empty.
-func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value string) (*Session, *Conn) {
+func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value string) (*session.Session, *Conn) {
 	w.t.Helper()
 	c := connect(w.t, w.b)
-	var s *Session
-	s, _, err := c.AttachSession(soon(w.t), AttachRequest{ClientID: id, Clean: clean, Expiry: expiry}, func() { go s.Detach(expiry) })
-	if err != nil {
-		w.t.Fatal(err)
+	req := session.Request{ClientID: id, Clean: clean, Expiry: expiry}
+	if topic := "will/" + id; value != "" {
+		req.Will = &kernel.Will{Topic: topic, Delay: delay, Record: kernel.Record{Key: []byte(topic), Value: []byte(value)}}
 	}
-	if value != "" {
-		topic := "will/" + id
-		if err := s.SetWill(soon(w.t), &kernel.Will{Topic: topic, Delay: delay, Record: kernel.Record{Key: []byte(topic), Value: []byte(value)}}); err != nil {
-			w.t.Fatal(err)
-		}
-	}
+	s, _, err := c.AttachSession(soon(w.t), req, func() { go c.Close() })
+	must(w.t, err)
 	return s, c
 }
 
-// stored reports whether a client's will is persisted.
-func (w *wills) stored(id string) bool {
-	if err := w.b.durable.Put(soon(w.t), nil); err != nil { // waits for earlier writes
-		w.t.Fatal(err)
-	}
-	v, err := w.b.durable.Get(session.WillKey("/", id))
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return v != nil
-}
+// stored reports whether a client has a will that is not due yet.
+func (w *wills) stored(id string) bool { return storedSession(w.t, w.b, id).GetWill() != nil }
 
 func TestWills(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	for _, expiry := range []time.Duration{0, time.Hour} {
 		s, _ := w.client("plain", true, expiry, 0, "1")
-		if w.stored("plain") != (expiry > 0) {
-			t.Errorf("expiry %v: persisted %v", expiry, w.stored("plain"))
+		if !w.stored("plain") {
+			t.Errorf("expiry %v: the will is not persisted", expiry)
 		}
-		s.Detach(expiry)
+		detach(s, expiry)
 		w.want("will/plain=1")
 		if w.stored("plain") {
 			t.Error("still persisted")
 		}
 
 		s, _ = w.client("farewell", true, expiry, 0, "2")
-		if err := s.DropWill(); err != nil {
-			t.Error(err)
-		}
-		s.Detach(expiry)
+		s.Detach(session.Ending{Expiry: expiry, DropWill: true})
 
 		_, c := w.client("closed", true, expiry, 0, "3") // closes without DISCONNECT
 		c.Close()
@@ -95,13 +75,13 @@ func TestWills(t *testing.T) {
 	}
 	// The end of the session cuts a longer delay short.
 	s, _ := w.client("short", true, 10*time.Millisecond, time.Hour, "4")
-	s.Detach(10 * time.Millisecond)
+	detach(s, 10*time.Millisecond)
 	w.want("will/short=4")
 	s, _ = w.client("short", true, time.Hour, time.Hour, "5") // expiry shortened at disconnect
-	s.Detach(0)
+	detach(s, 0)
 	w.want("will/short=5")
 	s, _ = w.client("delayed", true, time.Hour, 20*time.Millisecond, "6")
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	w.want("will/delayed=6")
 }
 
@@ -110,7 +90,7 @@ func TestWills(t *testing.T) {
 func TestWillDelay(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	s, _ := w.client("a", true, time.Hour, time.Hour, "1")
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	if !w.stored("a") {
 		t.Error("not persisted")
 	}
@@ -118,12 +98,12 @@ func TestWillDelay(t *testing.T) {
 	if w.stored("a") {
 		t.Error("a cancelled will is still persisted")
 	}
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	s, _ = w.client("a", false, time.Hour, time.Hour, "2")
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	s, _ = w.client("a", true, time.Hour, time.Hour, "3") // clean start
 	w.want("will/a=2")
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 
 	// Takeover: without a delay the will is published, with one it is not.
 	w.client("b", true, time.Hour, 0, "4")
@@ -133,11 +113,11 @@ func TestWillDelay(t *testing.T) {
 	w.client("c", false, time.Hour, 0, "7")
 	s, _ = w.client("c", true, time.Hour, 0, "")
 	w.want("will/c=7")
-	s.Detach(0)
+	detach(s, 0)
 }
 
-// TestWillsSurviveRestart checks that wills of persistent sessions are published once
-// after a restart: at their due time if the delay had started, otherwise one delay after
+// TestWillsSurviveRestart checks that wills are published once after the loss of their
+// process: at their due time if the delay had started, otherwise one delay after
 // the restart.
 func TestWillsSurviveRestart(t *testing.T) {
 	clock, fs := &clockAt{}, vfstest.NewMem()
@@ -148,15 +128,14 @@ func TestWillsSurviveRestart(t *testing.T) {
 	w.client("connected", true, 2*time.Hour, time.Hour, "1")
 	w.client("at-once", true, 2*time.Hour, 0, "2")
 	s, _ := w.client("waits", true, 2*time.Hour, time.Hour, "3")
-	s.Detach(2 * time.Hour)
+	detach(s, 2*time.Hour)
 	s, _ = w.client("published", true, 2*time.Hour, 0, "4")
-	s.Detach(2 * time.Hour)
+	detach(s, 2*time.Hour)
 	w.want("will/published=4")
 	s, _ = w.client("left", true, 2*time.Hour, 0, "5")
-	if err := s.DropWill(); err != nil {
-		t.Fatal(err)
-	}
-	w.client("ends", true, time.Second, time.Hour, "6")
+	s.Detach(session.Ending{Expiry: 2 * time.Hour, DropWill: true})
+	w.client("clean", true, 0, time.Hour, "7")
+	w.client("ends", true, 10*time.Millisecond, time.Hour, "6")
 
 	clock.add(30 * time.Minute)
 	// A persistent session records the wills published during start-up.
@@ -164,16 +143,11 @@ func TestWillsSurviveRestart(t *testing.T) {
 	subscribe(t, keep, "will/#", 1)
 	crashed := fs.CrashClone(nil)
 	b := start(crashed)
-	in := newInbox()
-	keep, present := attach(t, connect(t, b), "keeper", false, 100*time.Hour)
-	a, err := keep.Attach(soon(t), kernel.Subscription{Filter: "will/#", QoS: 1}, 0, in, in)
-	if err != nil || !present {
-		t.Fatal(present, err)
-	}
-	a.Consumer.Credit(100)
-	got := in.wait(t, 2)
+	keep, _ = attach(t, connect(t, b), "keeper", false, 100*time.Hour)
+	_, in := subscribe(t, keep, "will/#", 1)
+	got := in.wait(t, 3)
 	slices.Sort(got)
-	if !slices.Equal(got, []string{"2", "6"}) {
+	if !slices.Equal(got, []string{"2", "6", "7"}) {
 		t.Errorf("got %q", got)
 	}
 	if _, present := attach(t, connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
@@ -188,14 +162,10 @@ func TestWillsSurviveRestart(t *testing.T) {
 	clock.add(time.Second)
 	b = start(crashed)
 	keep, _ = attach(t, connect(t, b), "keeper", false, 100*time.Hour)
-	in = newInbox()
-	if a, err = keep.Attach(soon(t), kernel.Subscription{Filter: "will/#", QoS: 1}, 0, in, in); err != nil {
-		t.Fatal(err)
-	}
-	a.Consumer.Credit(100)
-	got = in.wait(t, 3) // two were not settled
+	_, in = subscribe(t, keep, "will/#", 1)
+	got = in.wait(t, 4) // three were not settled
 	slices.Sort(got)
-	if !slices.Equal(got, []string{"2", "3", "6"}) {
+	if !slices.Equal(got, []string{"2", "3", "6", "7"}) {
 		t.Errorf("got %q", got)
 	}
 }
@@ -204,21 +174,16 @@ func TestWillMessage(t *testing.T) {
 	clock := &clockAt{}
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = clock.now })
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, time.Hour)
 	headers := []kernel.Header{{Key: "a", Value: []byte("1")}, {Key: "a", Value: nil}}
 	w := &kernel.Will{Topic: "t", Retain: true, Expiry: time.Minute, Record: kernel.Record{Key: []byte("t"), Value: []byte("v"), Headers: headers}}
-	if err := s.SetWill(soon(t), w); err != nil {
-		t.Fatal(err)
-	}
+	req := session.Request{ClientID: "c", Clean: true, Expiry: time.Hour, Will: w}
+	s, _, err := c.AttachSession(soon(t), req, nil)
+	must(t, err)
 	clock.add(time.Hour)
 	before := clock.now().UnixMilli()
-	s.Detach(time.Hour)
+	detach(s, time.Hour)
 	s, _ = attach(t, c, "c", true, time.Hour)
-	r, err := s.Retained(soon(t), "t")
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, _, err := r.Next(10, 1000, nil)
+	list, _, err := s.Retained("t").Next(10, 1000, nil)
 	if err != nil || len(list) != 1 {
 		t.Fatal(list, err)
 	}
@@ -229,65 +194,32 @@ func TestWillMessage(t *testing.T) {
 	if at, now := rec.Timestamp, clock.now().UnixMilli(); at < before || at > now {
 		t.Errorf("published at %d", at)
 	}
-	if at := expiry(t, &rec) - rec.Timestamp; at != 60_000 {
+	if at := retain.ExpiresAt(&rec) - rec.Timestamp; at != 60_000 {
 		t.Errorf("expires after %d ms", at)
 	}
 	w.Topic = "a/+"
-	wantCode(t, s.SetWill(soon(t), w), kernel.CodeInvalidName)
-	s.Detach(time.Hour)
-	wantCode(t, s.SetWill(soon(t), w), kernel.CodeFenced)
+	_, _, err = connect(t, b).AttachSession(soon(t), req, nil)
+	wantCode(t, err, kernel.CodeInvalidName)
 }
 
-func expiry(t *testing.T, r *kernel.Record) int64 {
-	t.Helper()
-	at := retain.ExpiresAt(r)
-	if at == 0 {
-		t.Error("no expiry happened")
-	}
-	return at
-}
-
-// TestWillWaitsForGracePeriod checks that the in-memory will of a non-persistent session
-// is held during the failover grace period.
-func TestWillWaitsForGracePeriod(t *testing.T) {
+// TestWillWaitsForAlarm checks that the will of a session that has ended is kept while
+// publishes are blocked.
+func TestWillWaitsForAlarm(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
-	proceed := make(chan struct{})
-	w.b.BeginGracePeriod(patience, func(ctx context.Context) {
-		select {
-		case <-proceed:
-		case <-ctx.Done():
-		}
-	})
+	proceed := w.hold()
 	for _, expiry := range []time.Duration{0, time.Hour} {
 		s, _ := w.client("c", true, expiry, 0, "1")
-		s.Detach(expiry)
+		detach(s, expiry)
 	}
-	close(proceed)
+	w.want()
+	proceed()
 	w.want("will/c=1", "will/c=1")
 }
 
 // hold blocks publishes until the returned function is called.
 func (w *wills) hold() (proceed func()) {
-	over := make(chan struct{})
-	w.b.BeginGracePeriod(patience, func(ctx context.Context) {
-		select {
-		case <-over:
-		case <-ctx.Done():
-		}
-	})
-	return func() { close(over) }
-}
-
-// records returns the number of persisted wills.
-func (w *wills) records() (n int) {
-	err := w.b.durable.Iterate(session.WillPrefix(), func(_, _ []byte) error {
-		n++
-		return nil
-	})
-	if err != nil {
-		w.t.Error(err)
-	}
-	return n
+	w.b.Node.Alarms.SetLeader("blocked by the test")
+	return func() { w.b.Node.Alarms.SetLeader("") }
 }
 
 // TestPendingWillSurvivesTakeover checks that a will that is due but blocked is published
@@ -299,17 +231,15 @@ func TestPendingWillSurvivesTakeover(t *testing.T) {
 		"clean start":    func(w *wills) { w.client("c", true, time.Hour, 0, "2") },
 		"with farewell": func(w *wills) {
 			s, _ := w.client("c", false, time.Hour, 0, "2")
-			if err := s.DropWill(); err != nil {
-				w.t.Error(err)
-			}
-			s.Detach(time.Hour)
+			s.Detach(session.Ending{Expiry: time.Hour, DropWill: true})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			w := newWills(t, open(t, t.TempDir()), nil)
 			proceed := w.hold()
 			s, _ := w.client("c", true, time.Hour, 0, "1")
-			s.Detach(time.Hour)
+			detach(s, time.Hour)
 			next(w)
 			proceed()
 			w.want("will/c=1")
@@ -317,9 +247,7 @@ func TestPendingWillSurvivesTakeover(t *testing.T) {
 			if w.stored("c") != own {
 				t.Errorf("the will of the next connection is persisted: %v", !own)
 			}
-			if n := w.records(); n > 1 || n > 0 != own {
-				t.Errorf("%d wills are persisted", n)
-			}
+			until(t, "the published will is deleted", func() bool { return len(storedSession(t, w.b, "c").Outbox) == 0 })
 		})
 	}
 }
@@ -340,13 +268,8 @@ func TestPendingWillSurvivesPowerLoss(t *testing.T) {
 	crashed := fs.CrashClone(nil)
 	for range 2 {
 		b := start(crashed)
-		in := newInbox()
 		keep, _ = attach(t, connect(t, b), "keeper", false, time.Hour)
-		a, err := keep.Attach(soon(t), kernel.Subscription{Filter: "will/#", QoS: 1}, 0, in, in)
-		if err != nil {
-			t.Fatal(err)
-		}
-		a.Consumer.Credit(100)
+		_, in := subscribe(t, keep, "will/#", 1)
 		got := in.wait(t, 3)
 		slices.Sort(got)
 		if !slices.Equal(got, []string{"1", "2", "3"}) {

@@ -9,17 +9,6 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// idPublisher records the deduplication ID of the current publish.
-type idPublisher struct {
-	*fakePublisher
-	id kernel.DedupID
-}
-
-func (p *idPublisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (int, error) {
-	p.id = id
-	return publish()
-}
-
 // TestDeduplicationID checks that the first x-deduplication-id user property is the ID, is
 // stored like any other property, and applies to one publish only.
 func TestDeduplicationID(t *testing.T) {
@@ -28,15 +17,15 @@ func TestDeduplicationID(t *testing.T) {
 	c.version = wire.V5
 	c.out.init(wire.V5, 0, 1024, &c.server.limits)
 	c.client = &fakeClient{node: n}
-	p := &idPublisher{fakePublisher: &fakePublisher{client: c.client.(*fakeClient), done: c}}
-	c.publisher = p
+	c.session = &fakePublisher{client: c.client.(*fakeClient), done: c}
+	var p published
 	send := func(qos byte, id uint16, props []byte) {
 		t.Helper()
-		p.id = kernel.DedupID{}
 		first, body := packetOf(t, publishPacket(wire.V5, qos, id, "t", "x", props...))
 		if err := c.handle(first, body); err != nil {
 			t.Fatal(err)
 		}
+		p = n.messages()[len(n.messages())-1]
 	}
 	two := wire.AppendUser(wire.AppendUser(wire.AppendUser(nil, "a", "b"), kernel.HeaderDedup, "1"), kernel.HeaderDedup, "2")
 	for qos := range byte(2) {

@@ -88,7 +88,7 @@ func TestEvictions(t *testing.T) {
 		code   wire.Code
 	}{
 		{errors.New("shutdown"), wire.ServerShuttingDown},
-		{kernel.Errorf(kernel.CodeUnknown, "", "", "a node of an earlier version serves"), wire.ServerBusy},
+		{kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome of a publish is unknown"), wire.ServerBusy},
 		{kernel.Errorf(kernel.CodeAccessRefused, "", "", "no more"), wire.NotAuthorized},
 		{kernel.Errorf(kernel.CodeFenced, "", "", "closed by hand"), wire.AdministrativeAction},
 	} {
@@ -102,9 +102,9 @@ func TestEvictions(t *testing.T) {
 	}
 }
 
-// TestGracePeriodDelaysPublishes checks that a publish waits during the failover grace
-// period while pings are answered.
-func TestGracePeriodDelaysPublishes(t *testing.T) {
+// TestLeaderAlarmDelaysPublishes checks that a publish waits while the node has no lease,
+// and that pings are answered.
+func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
 	batchAck := func(on bool) {
@@ -118,7 +118,7 @@ func TestGracePeriodDelaysPublishes(t *testing.T) {
 	p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
 	p.quiet()
 	if n := len(r.node.messages()); n != 0 {
-		t.Errorf("got %d publishes during the grace period, want 0", n)
+		t.Errorf("got %d publishes during the alarm, want 0", n)
 	}
 	p.send(publishPacket(wire.V5, 1, 2, "t", "w"))
 	p.quiet()

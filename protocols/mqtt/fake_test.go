@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/alarm"
-	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -27,11 +29,10 @@ type fakeNode struct {
 	// onPublish decides the result of a publish. If nil, each has one match and completes
 	// immediately.
 	onPublish func(p published) (matched int, err error)
-	counters  broker.Counters
+	counters  traffic.Counters
 	alarms    alarm.Snapshot
 	last      *fakeClient
 	subErr    error
-	willErr   error
 	retained  map[string][]kernel.Retained // by filter
 }
 
@@ -41,7 +42,8 @@ type published struct {
 	topic string
 	rec   kernel.Record
 	token uint64
-	kept  bool // by Retain
+	kept  bool // retained
+	id    kernel.DedupID
 }
 
 func (p published) header(name string) string {
@@ -64,17 +66,17 @@ func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.
 	return kernel.Identity{User: user, Tenant: "/"}, nil
 }
 
-func (n *fakeNode) Await(context.Context) error { return nil }
+func (n *fakeNode) WaitReady(context.Context) error { return nil }
 
-func (n *fakeNode) BeginScram(string, string, net.Addr) (edge.Scram, bool) { return nil, false }
+func (n *fakeNode) BeginScram(string, string, net.Addr) (*access.Scram, bool) { return nil, false }
 
 func (n *fakeNode) Anonymous(_ context.Context, tenant string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{User: "guest", Tenant: tenant, Anonymous: true}, nil
 }
 
-func (n *fakeNode) Counters(kernel.Protocol) *broker.Counters { return &n.counters }
+func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
 
-func (n *fakeNode) Connect(_ context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
+func (n *fakeNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lastID++
@@ -97,10 +99,9 @@ type fakeClient struct {
 	onAlarm func() // see WatchAlarms
 }
 
-func (c *fakeClient) ID() kernel.ConnectionID    { return c.id }
-func (c *fakeClient) Counters() *broker.Counters { return &c.node.counters }
-func (c *fakeClient) Close()                     {}
-func (c *fakeClient) Linked() bool               { return true }
+func (c *fakeClient) ID() kernel.ConnectionID     { return c.id }
+func (c *fakeClient) Counters() *traffic.Counters { return &c.node.counters }
+func (c *fakeClient) Close()                      {}
 
 func (c *fakeClient) Alarms() *alarm.Snapshot {
 	c.node.mu.Lock()
@@ -115,11 +116,7 @@ func (c *fakeClient) WatchAlarms(fn func()) {
 	c.onAlarm = fn
 }
 
-func (c *fakeClient) Publisher(done kernel.Completion) publisher {
-	return &fakePublisher{client: c, done: done}
-}
-
-func (c *fakeClient) AttachSession(_ context.Context, a broker.AttachRequest, onTakeover func()) (session, bool, error) {
+func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Completion, onTakeover func()) (attachment, bool, error) {
 	id, clean, expiry := a.ClientID, a.Clean, a.Expiry
 	n := c.node
 	n.mu.Lock()
@@ -143,38 +140,23 @@ func (c *fakeClient) AttachSession(_ context.Context, a broker.AttachRequest, on
 		n.sessions[id] = s
 	}
 	s.expiry, s.onTakeover, s.detached = expiry, onTakeover, make(chan struct{})
-	return s, present, nil
+	s.will = a.Will
+	return &fakePublisher{s, c, done}, present, nil
 }
 
+// fakePublisher is one attachment to a fakeSession.
 type fakePublisher struct {
+	*fakeSession
 	client *fakeClient
 	done   kernel.Completion
 }
 
-func (p *fakePublisher) Close() {}
-
-func (p *fakePublisher) ToTopic(name string, r *kernel.Record, token uint64) (int, error) {
-	return p.publish(name, r, token, false)
-}
-
-func (p *fakePublisher) Retain(name string, r *kernel.Record, token uint64) (int, error) {
-	return p.publish(name, r, token, true)
-}
-
-func (p *fakePublisher) RetainQoS2(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.ToTopicQoS2(s, number, name, r, token)
-}
-
-func (p *fakePublisher) WithDedupID(_ kernel.DedupID, publish func() (int, error)) (int, error) {
-	return publish()
-}
-
-func (p *fakePublisher) publish(name string, r *kernel.Record, token uint64, kept bool) (int, error) {
+func (p *fakePublisher) publish(name string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
 	c := kernel.Record{Key: slices.Clone(r.Key), Value: slices.Clone(r.Value), Timestamp: r.Timestamp}
 	for _, h := range r.Headers {
 		c.Headers = append(c.Headers, kernel.Header{Key: string([]byte(h.Key)), Value: slices.Clone(h.Value)})
 	}
-	pub := published{by: p.client, done: p.done, topic: name, rec: c, token: token, kept: kept}
+	pub := published{by: p.client, done: p.done, topic: name, rec: c, token: token, kept: opt.Retain, id: opt.ID}
 	n := p.client.node
 	n.mu.Lock()
 	n.published = append(n.published, pub)
@@ -190,8 +172,11 @@ func (p *fakePublisher) publish(name string, r *kernel.Record, token uint64, kep
 	return 1, nil
 }
 
-func (p *fakePublisher) ToTopicQoS2(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	fs := s.(*fakeSession)
+func (p *fakePublisher) Publish(number uint16, name string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
+	if number == 0 {
+		return p.publish(name, r, opt, token)
+	}
+	fs := p.fakeSession
 	fs.mu.Lock()
 	again := fs.ids[number]
 	fs.ids[number] = true
@@ -201,7 +186,7 @@ func (p *fakePublisher) ToTopicQoS2(s session, number uint16, name string, r *ke
 		p.done.Flush()
 		return 1, nil
 	}
-	n, err := p.ToTopic(name, r, token)
+	n, err := p.publish(name, r, opt, token)
 	if err != nil {
 		fs.mu.Lock()
 		delete(fs.ids, number)
@@ -222,7 +207,7 @@ type fakeSession struct {
 	will       *kernel.Will // n.mu guards it
 	left       *time.Timer
 	ids        map[uint16]bool // QoS 2 packet IDs in use
-	qos2s      []qos2Delivery
+	qos2s      []session.Delivery
 	kept       []byte
 	records    map[int64]kernel.Record // of all topics, for Read
 	node       *fakeNode
@@ -236,7 +221,7 @@ type fakeSession struct {
 	subscribers map[string]*fakeConsumer
 }
 
-func (s *fakeSession) State() kernel.SessionState {
+func (s *fakeSession) Resume() session.Resumed {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	subs := slices.Collect(maps.Values(s.subs))
@@ -246,15 +231,11 @@ func (s *fakeSession) State() kernel.SessionState {
 		}
 		return 1
 	})
-	return kernel.SessionState{ClientID: s.id, Expiry: s.expiry, Subscriptions: subs}
+	return session.Resumed{Subscriptions: subs, Deliveries: slices.Clone(s.qos2s), State: s.kept}
 }
 
-func (s *fakeSession) Epoch() uint64 { return 1 }
-
-func (s *fakeSession) Suspend() {}
-
-func (s *fakeSession) Subscribe(ctx context.Context, specs []broker.SubscribeSpec) []subscribed {
-	out := make([]subscribed, len(specs))
+func (s *fakeSession) Subscribe(_ context.Context, specs []session.Spec) ([]session.Subscribed, error) {
+	out := make([]session.Subscribed, len(specs))
 	for i, spec := range specs {
 		sub := spec.Subscription
 		if out[i].Err = s.node.subErr; out[i].Err != nil {
@@ -265,21 +246,25 @@ func (s *fakeSession) Subscribe(ctx context.Context, specs []broker.SubscribeSpe
 		s.subs[sub.Filter] = sub
 		s.mu.Unlock()
 		out[i].Existed = existed
-		out[i].Member, out[i].Err = s.Attach(ctx, spec)
+		out[i].Consumer = s.feed(spec)
 	}
-	return out
+	return out, nil
 }
 
-func (s *fakeSession) Attach(_ context.Context, spec broker.SubscribeSpec) (consumer, error) {
+func (s *fakeSession) Resubscribe(ctx context.Context, specs []session.Spec) ([]session.Subscribed, error) {
+	return s.Subscribe(ctx, specs)
+}
+
+func (s *fakeSession) feed(spec session.Spec) consumer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sub := spec.Subscription
 	m := &fakeConsumer{session: s, subscriber: spec.To.(*subscriber), changed: make(chan struct{}, 1)}
 	s.subscribers[sub.Filter] = m
 	if sub.QoS == 0 && !kernel.IsShare(sub.Filter) || s.expiry == 0 && !kernel.IsShare(sub.Filter) {
-		return nil, nil
+		return nil
 	}
-	return m, nil
+	return m
 }
 
 func (s *fakeSession) Unsubscribe(_ context.Context, filters ...string) ([]bool, error) {
@@ -314,25 +299,17 @@ func (s *fakeSession) Release(ids []uint16, done func([]uint16, error)) {
 	done(unknown, nil)
 }
 
-func (s *fakeSession) QoS2Deliveries(context.Context) ([]qos2Delivery, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.qos2s), nil
-}
-
 func (s *fakeSession) CompleteQoS2(id kernel.QoS2ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.qos2s = slices.DeleteFunc(s.qos2s, func(p qos2Delivery) bool { return p.QoS2ID == id })
+	s.qos2s = slices.DeleteFunc(s.qos2s, func(p session.Delivery) bool { return p.QoS2ID == id })
 }
 
-func (s *fakeSession) ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error {
+func (s *fakeSession) ReservePacketID(id kernel.QoS2ID, done func(error)) {
 	s.mu.Lock()
-	s.qos2s = append(s.qos2s, qos2Delivery{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: id, Received: true}})
+	s.qos2s = append(s.qos2s, session.Delivery{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: id, Received: true}})
 	s.mu.Unlock()
-	done.Completed(uint64(id.PacketID), kernel.Result{})
-	done.Flush()
-	return nil
+	done(nil)
 }
 
 func (s *fakeSession) RetainedAgain(name string, version uint64) (kernel.Record, bool, error) {
@@ -348,15 +325,16 @@ func (s *fakeSession) RetainedAgain(name string, version uint64) (kernel.Record,
 	return kernel.Record{}, false, nil
 }
 
-func (s *fakeSession) SetDisconnectReason(string) {}
-
-func (s *fakeSession) SetResumeState(b []byte) { s.kept = b }
-
-func (s *fakeSession) TakeResumeState() ([]byte, error) { return s.kept, nil }
-
-func (s *fakeSession) Detach(expiry time.Duration) {
+func (s *fakeSession) Detach(e session.Ending) {
 	s.node.mu.Lock()
 	defer s.node.mu.Unlock()
+	if e.DropWill {
+		s.will = nil
+	}
+	if e.State != nil {
+		s.kept = e.State
+	}
+	expiry := e.Expiry
 	s.expiry, s.onTakeover = expiry, nil
 	if w := s.will; w != nil && min(w.Delay, expiry) > 0 {
 		s.left = time.AfterFunc(min(w.Delay, expiry), func() {
@@ -373,24 +351,10 @@ func (s *fakeSession) Detach(expiry time.Duration) {
 	close(s.detached)
 }
 
-func (s *fakeSession) SetWill(_ context.Context, w *kernel.Will) error {
+func (s *fakeSession) Retained(filter string) cursor {
 	s.node.mu.Lock()
 	defer s.node.mu.Unlock()
-	s.will = w
-	return s.node.willErr
-}
-
-func (s *fakeSession) DropWill() error {
-	s.node.mu.Lock()
-	defer s.node.mu.Unlock()
-	s.will = nil
-	return nil
-}
-
-func (s *fakeSession) Retained(_ context.Context, filter string) (cursor, error) {
-	s.node.mu.Lock()
-	defer s.node.mu.Unlock()
-	return &fakeCursor{list: slices.Clone(s.node.retained[filter])}, nil
+	return &fakeCursor{list: slices.Clone(s.node.retained[filter])}
 }
 
 // fakeCursor returns a list in small pages.

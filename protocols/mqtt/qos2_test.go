@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -337,7 +338,7 @@ func TestResume(t *testing.T) {
 	m.commit(t, 1)
 	p.wantAck(wire.Pubrel, 4, wire.Success)
 	delete(s.records, 2) // settled
-	s.qos2s = []qos2Delivery{
+	s.qos2s = []session.Delivery{
 		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"},
 		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 4, Count: 4}, Offset: 3, Received: true}, Filter: "t"},
 		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 77, Count: 6}, Offset: 9}}, // its group has gone
@@ -439,9 +440,6 @@ func TestDuplicates(t *testing.T) {
 	a.complete(add(7, false), nil, false)
 	answers(wire.Success)
 	slow, _ := add(8, false), add(7, true)
-	if got := a.unreleased(); !slices.Equal(got, []uint16{7}) {
-		t.Errorf("unreleased returned unexpected IDs %v", got)
-	}
 	a.completed([]uint16{7})
 	next := add(7, false)
 	a.complete(slow, nil, false)
