@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -181,3 +182,9 @@ func epochOf(t testing.TB, c *Conn) uint64 {
 	})
 	return epoch.Number
 }
+
+// clockAt is a clock that tests advance.
+type clockAt struct{ ahead atomic.Int64 }
+
+func (c *clockAt) now() time.Time      { return time.Now().Add(time.Duration(c.ahead.Load())) }
+func (c *clockAt) add(d time.Duration) { c.ahead.Add(int64(d)) }

@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 func attach(t testing.TB, c *Conn, id string, clean bool, expiry time.Duration) (*session.Session, bool) {
@@ -54,7 +53,8 @@ func subscribe(t testing.TB, s *session.Session, filter string, qos byte) (sessi
 // sessionStore returns the store that holds the sessions of the default tenant.
 func sessionStore(t testing.TB, b *Broker) *placement.Group {
 	t.Helper()
-	return storeOf(t, b, &kernel.Topic{Location: view.Home(b.View.State(), kernel.DefaultTenant)})
+	tenant, _ := b.View.Tenant(kernel.DefaultTenant)
+	return storeOf(t, b, &kernel.Topic{Location: tenant.Home()})
 }
 
 // storedSession returns the record of a session in the default tenant, or nil.

@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -25,12 +26,13 @@ func (sinkConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 
 // doneAtOnce completes publishes in batches of 64, as a commit does.
 type doneAtOnce struct {
+	attachment
 	c *conn
 	n int
 	t [64]uint64
 }
 
-func (d *doneAtOnce) ToTopic(_ string, _ *kernel.Record, token uint64) (int, error) {
+func (d *doneAtOnce) Publish(_ uint16, _ string, _ *kernel.Record, _ publish.Options, token uint64) (int, error) {
 	d.t[d.n] = token
 	if d.n++; d.n == len(d.t) {
 		for _, t := range d.t {
@@ -41,24 +43,6 @@ func (d *doneAtOnce) ToTopic(_ string, _ *kernel.Record, token uint64) (int, err
 	}
 	return 1, nil
 }
-
-func (d *doneAtOnce) ToTopicQoS2(_ session, _ uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return d.ToTopic(name, r, token)
-}
-
-func (d *doneAtOnce) Retain(name string, rec *kernel.Record, token uint64) (int, error) {
-	return d.ToTopic(name, rec, token)
-}
-
-func (d *doneAtOnce) RetainQoS2(_ session, _ uint16, name string, rec *kernel.Record, token uint64) (int, error) {
-	return d.ToTopic(name, rec, token)
-}
-
-func (d *doneAtOnce) WithDedupID(_ kernel.DedupID, publish func() (int, error)) (int, error) {
-	return publish()
-}
-
-func (d *doneAtOnce) Close() {}
 
 func benchConn(b *testing.B, version byte) *conn {
 	b.Helper()
@@ -80,7 +64,7 @@ func BenchmarkPublish(b *testing.B) {
 	for name, v := range map[string]byte{"311": wire.V311, "5": wire.V5} {
 		b.Run(name, func(b *testing.B) {
 			c := benchConn(b, v)
-			c.publisher = &doneAtOnce{c: c}
+			c.session = &doneAtOnce{c: c}
 			var props []byte
 			if v == wire.V5 {
 				props = wire.AppendUser(wire.AppendText(nil, wire.PropContentType, "text/plain"), "k", "v")
