@@ -259,3 +259,8 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 		return nil
 	})
 }
+
+// Put sends a JSON body to a path of the node's HTTP API.
+func (n *Node) Put(path, body string) error {
+	return n.request(http.MethodPut, path, []byte(body), nil)
+}
