@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -10,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // BenchmarkDeclare declares durable queues from many connections at once.
@@ -25,7 +24,7 @@ func BenchmarkDeclare(b *testing.B) {
 				if i > int64(b.N) {
 					return
 				}
-				if _, err := c.DeclareQueue(context.Background(), QueueSpec{Name: fmt.Sprint("q", i), Durable: true}); err != nil {
+				if _, err := c.DeclareQueue(context.Background(), topology.QueueSpec{Name: fmt.Sprint("q", i), Durable: true}); err != nil {
 					b.Error(err)
 					return
 				}
@@ -47,7 +46,7 @@ func BenchmarkPublish(b *testing.B) {
 		b.Run(fmt.Sprintf("durable=%v", durable), func(b *testing.B) {
 			br := open(b, b.TempDir())
 			c := connect(b, br)
-			if _, err := c.DeclareQueue(context.Background(), QueueSpec{Name: "q", Durable: durable}); err != nil {
+			if _, err := c.DeclareQueue(context.Background(), topology.QueueSpec{Name: "q", Durable: durable}); err != nil {
 				b.Fatal(err)
 			}
 			m, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
@@ -73,16 +72,14 @@ type sinkConsumer struct{}
 func (sinkConsumer) Deliver([]kernel.Delivery) {}
 func (sinkConsumer) Ended(error)               {}
 
-// BenchmarkRoute looks up a cached route.
+// BenchmarkRoute publishes by a cached route that has no target.
 func BenchmarkRoute(b *testing.B) {
-	br := open(b, b.TempDir())
-	c := connect(b, br)
-	p := c.Publisher(nil)
-	table := c.tenant.table.Load()
+	p := connect(b, open(b, b.TempDir())).Publisher(nil)
+	r := &kernel.Record{}
 	b.ReportAllocs()
 	for b.Loop() {
-		if p.byKey(table, "amq.topic", "sensors.kitchen.temperature") == nil {
-			b.Fatal("no plan")
+		if _, err := p.ToExchange("amq.topic", "sensors.kitchen.temperature", r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
+			b.Fatal(err)
 		}
 	}
 }

@@ -1,21 +1,20 @@
-//go:build unported
-
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // awaitCounts waits until a queue has the given numbers of ready and unacked records.
 func awaitCounts(t *testing.T, c *Conn, name string, ready, held int64) {
 	t.Helper()
-	var info QueueInfo
+	var info topology.QueueInfo
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(patience); ; <-tick.C {
@@ -46,26 +45,26 @@ func atLeastOnce(exchange string, max int64) []kernel.Argument {
 // before their queue is deleted, for every cause of deletion.
 func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 	const n = 1500
-	ways := map[string]func(t *testing.T, c *Conn, m *Consumer){
-		"delete": func(t *testing.T, c *Conn, m *Consumer) {
+	ways := map[string]func(t *testing.T, c *Conn, m *topology.Consumer){
+		"delete": func(t *testing.T, c *Conn, m *topology.Consumer) {
 			if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
 		},
-		"if-empty": func(t *testing.T, c *Conn, m *Consumer) {
+		"if-empty": func(t *testing.T, c *Conn, m *topology.Consumer) {
 			if _, err := c.DeleteQueue(soon(t), "q", false, true); err != nil {
 				t.Error(err)
 			}
 		},
-		"auto-delete": func(t *testing.T, c *Conn, m *Consumer) { m.Leave() },
-		"exclusive":   func(t *testing.T, c *Conn, m *Consumer) { c.Close() },
+		"auto-delete": func(t *testing.T, c *Conn, m *topology.Consumer) { m.Leave() },
+		"exclusive":   func(t *testing.T, c *Conn, m *topology.Consumer) { c.Close() },
 	}
 	for way, drop := range ways {
 		t.Run(way, func(t *testing.T) {
 			b := open(t, t.TempDir())
 			c, other := connect(t, b), connect(t, b)
-			declare(t, other, QueueSpec{Name: "dead", Durable: true})
-			declare(t, c, QueueSpec{
+			declare(t, other, topology.QueueSpec{Name: "dead", Durable: true})
+			declare(t, c, topology.QueueSpec{
 				Name: "q", AutoDelete: way == "auto-delete", Exclusive: way == "exclusive",
 				Arguments: []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
 			})
@@ -99,11 +98,11 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	}
 	must(c.DeclareExchange(soon(t), kernel.Exchange{Name: "x", Type: kernel.Fanout, Durable: true}))
 	full := []kernel.Argument{{Name: "x-max-length", Value: int64(1)}, text("x-overflow", "reject-publish")}
-	declare(t, c, QueueSpec{Name: "free", Durable: true})
-	declare(t, c, QueueSpec{Name: "full", Durable: true, Arguments: full})
+	declare(t, c, topology.QueueSpec{Name: "free", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "full", Durable: true, Arguments: full})
 	bind(t, c, "x", "free", "")
 	bind(t, c, "x", "full", "")
-	declare(t, c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: atLeastOnce("x", 100)})
+	declare(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: atLeastOnce("x", 100)})
 	p := publisher(t, c)
 	p.exchange("", "full", "first")
 	p.exchange("", "q", "dies")
@@ -111,13 +110,10 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "free", 1, 0)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(patience); b.dead.retries.Load() < 3; <-tick.C {
-		if time.Now().After(end) {
-			t.Fatal("the operation was not retried")
-		}
-	}
+	until(t, "the dead letter was retried three times", func() bool {
+		_, retries := b.Publish.DeadLetters()
+		return retries >= 3
+	})
 	awaitCounts(t, c, "free", 1, 0)
 	awaitCounts(t, c, "q", 0, 1)
 	_, err := c.PurgeQueue(soon(t), "full")
@@ -137,7 +133,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := open(t, t.TempDir())
 			c := connect(t, b)
-			declare(t, c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
+			declare(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
 			p := publisher(t, c)
 			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
 			for i := range most {
@@ -151,7 +147,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			if err == nil {
 				err = p.done.wait(t, p.next).Err
 			}
-			if !placement.IsQueueFull(err) {
+			if !errors.Is(err, kernel.ErrQueueFull) {
 				t.Errorf("published: %v", err)
 			}
 			_, err = c.DeleteQueue(soon(t), "q", false, true)
@@ -160,7 +156,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			if _, err = c.DeleteQueue(soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
-			if d := time.Since(begin); d >= deadLetterWait {
+			if d := time.Since(begin); d >= 15*time.Second {
 				t.Errorf("its deletion took %v", d)
 			}
 		})
@@ -172,8 +168,8 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 func TestDeadLetterWithoutTables(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "dead", Durable: true})
-	declare(t, c, QueueSpec{
+	declare(t, c, topology.QueueSpec{Name: "dead", Durable: true})
+	declare(t, c, topology.QueueSpec{
 		Name: "q", Durable: true,
 		Arguments: []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", "dead")},
 	})

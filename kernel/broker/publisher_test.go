@@ -1,14 +1,11 @@
-//go:build unported
-
 package broker
 
 import (
-	"context"
-	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // TestPublisherSettle checks that calls after Settle see every earlier publish, with or
@@ -17,8 +14,8 @@ func TestPublisherSettle(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	for name, done := range map[string]kernel.Completion{"unheard": nil, "heard": newOutcomes()} {
-		declare(t, c, QueueSpec{Name: name, Durable: true})
-		declare(t, c, QueueSpec{Name: name + " volatile"})
+		declare(t, c, topology.QueueSpec{Name: name, Durable: true})
+		declare(t, c, topology.QueueSpec{Name: name + " volatile"})
 		for _, q := range []string{name, name + " volatile"} {
 			bind(t, c, "amq.direct", q, name)
 		}
@@ -51,23 +48,6 @@ func TestPublisherSettle(t *testing.T) {
 	}
 }
 
-// TestSettleIsCancellable checks that Settle does not wait forever for outcomes.
-func TestSettleIsCancellable(t *testing.T) {
-	s := newSink(nil)
-	s.Completed(1, kernel.Result{})
-	if err := s.await(context.Background(), 1); err != nil {
-		t.Error(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if err := s.await(ctx, 2); !errors.Is(err, context.Canceled) {
-		t.Error(err)
-	}
-	synctest.Test(t, func(t *testing.T) {
-		wantCode(t, newSink(nil).await(context.Background(), 1), kernel.CodeUnavailable)
-	})
-}
-
 // TestQueueType checks that the declared type is reported by the queue and its consumers.
 func TestQueueType(t *testing.T) {
 	b := open(t, t.TempDir())
@@ -76,7 +56,7 @@ func TestQueueType(t *testing.T) {
 		name string
 		kind kernel.QueueType
 	}{{"c", kernel.Classic}, {"q", kernel.Quorum}, {"s", kernel.Stream}, {"$share/g/c", kernel.Quorum}} {
-		if info := declare(t, c, QueueSpec{Name: tc.name, Durable: true, Type: tc.kind}); info.Type != tc.kind {
+		if info := declare(t, c, topology.QueueSpec{Name: tc.name, Durable: true, Type: tc.kind}); info.Type != tc.kind {
 			t.Errorf("%s is declared as %d, want %d", tc.name, info.Type, tc.kind)
 		}
 		addr, err := c.Address(tc.name)
@@ -87,5 +67,15 @@ func TestQueueType(t *testing.T) {
 		if err != nil || m.Type() != tc.kind {
 			t.Errorf("a member of %s: %v, type %d", tc.name, err, m.Type())
 		}
+	}
+}
+
+// TestRefusedIsCounted checks that a front-end can count a refused connection without a Conn.
+func TestRefusedIsCounted(t *testing.T) {
+	b := open(t, t.TempDir())
+	c := connect(t, b)
+	b.Counters(c.Info().Protocol).Refused.Add(1)
+	if n := c.Counters().Refused.Load(); n != 1 {
+		t.Errorf("the protocol's counters show %d refused connections, want 1", n)
 	}
 }

@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -13,8 +11,11 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/retain"
+	"github.com/trivium-mq/trivium/kernel/retained"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -33,13 +34,13 @@ func expiresAt(at time.Time) kernel.Header {
 	return kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, at.UnixMilli())}
 }
 
-// retainedOf pages through the matches of a filter and returns them as name=value.
-func retainedOf(t testing.TB, s *Session, filter string) (list []string) {
+// retainedAt pages through the matches of a filter, as a new subscriber does, and returns them as
+// name=value.
+func retainedAt(t testing.TB, c *Conn, filter string) (list []string) {
 	t.Helper()
-	r, err := s.Retained(soon(t), filter)
-	if err != nil {
-		t.Fatal(err)
-	}
+	err := c.b.live.Sync(soon(t))
+	must(t, err)
+	r := c.b.Retained.Open(c.Tenant(), filter)
 	for more := true; more; {
 		var page []kernel.Retained
 		if page, more, err = r.Next(2, 100, func(int) bool { return true }); err != nil {
@@ -52,19 +53,19 @@ func retainedOf(t testing.TB, s *Session, filter string) (list []string) {
 	return list
 }
 
-func wantRetained(t testing.TB, s *Session, filter string, want ...string) {
+func wantRetainedAt(t testing.TB, c *Conn, filter string, want ...string) {
 	t.Helper()
-	if got := retainedOf(t, s, filter); !slices.Equal(got, want) {
+	if got := retainedAt(t, c, filter); !slices.Equal(got, want) {
 		t.Errorf("%s finds %q, want %q", filter, got, want)
 	}
 }
 
 func TestRetained(t *testing.T) {
 	dir := t.TempDir()
-	b := open(t, dir, func(c *Config) { c.Limits.RetainedMemory = 100 }) // most messages are read from disk
+	b := open(t, dir, func(c *Config) { c.Limits.Retained.Memory = 100 }) // most messages are read from disk
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, 0)
-	_, in := subscribe(t, s, "a/#", 1)
+	in := newInbox()
+	b.live.Subscribe(c.Client, live.Spec{Filter: "a/#", QoS: 1, To: in})
 	p := publisher(t, c)
 	for _, e := range [][2]string{{"a/1", "old"}, {"a/1", "new"}, {"a/2", strings.Repeat("x", 200)}, {"a", "0"}, {"$x/1", "hidden"}, {"a/3", "3"}, {"a/3", ""}, {"b", "b"}} {
 		if err := p.retains(e[0], e[1]); err != nil {
@@ -75,22 +76,21 @@ func TestRetained(t *testing.T) {
 	if got := in.wait(t, 7); !slices.Equal(got, []string{"a/1=old", "a/1=new", "a/2=" + strings.Repeat("x", 200), "a=0", "a/3=3", "a/3=", "a/1=not retained"}) {
 		t.Errorf("forwarded %q", got)
 	}
-	check := func(s *Session) {
+	check := func(c *Conn) {
 		t.Helper()
-		wantRetained(t, s, "a/#", "a=0", "a/1=new", "a/2="+strings.Repeat("x", 200))
-		wantRetained(t, s, "+", "a=0", "b=b")
-		wantRetained(t, s, "#", "a=0", "a/1=new", "a/2="+strings.Repeat("x", 200), "b=b")
-		wantRetained(t, s, "$x/#", "$x/1=hidden")
-		wantRetained(t, s, "a/3")
+		wantRetainedAt(t, c, "a/#", "a=0", "a/1=new", "a/2="+strings.Repeat("x", 200))
+		wantRetainedAt(t, c, "+", "a=0", "b=b")
+		wantRetainedAt(t, c, "#", "a=0", "a/1=new", "a/2="+strings.Repeat("x", 200), "b=b")
+		wantRetainedAt(t, c, "$x/#", "$x/1=hidden")
+		wantRetainedAt(t, c, "a/3")
 	}
-	check(s)
+	check(c)
 	wantCode(t, p.retains("a/+", "x"), kernel.CodeInvalidName)
 	wantCode(t, p.retains("", "x"), kernel.CodeInvalidName)
 	wantCode(t, p.retains(strings.Repeat("x", kernel.MaxMQTTName+1), "x"), kernel.CodeInvalidName)
 	shut(t, b)
 	b = open(t, dir)
-	s, _ = attach(t, connect(t, b), "c", true, 0)
-	check(s)
+	check(connect(t, b))
 }
 
 // TestRetainedPowerLoss checks that a confirmed publish and its retained message survive a
@@ -99,8 +99,8 @@ func TestRetainedPowerLoss(t *testing.T) {
 	fs := vfstest.NewMem()
 	b := open(t, "data", func(c *Config) { c.FS = fs })
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, time.Hour)
-	subscribe(t, s, "a/#", 1)
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	bind(t, c, kernel.ExchangeTopic, "q", "a.#")
 	p := publisher(t, c)
 	for i := range 50 {
 		if err := p.retains("a/x", fmt.Sprint(i)); err != nil {
@@ -108,15 +108,9 @@ func TestRetainedPowerLoss(t *testing.T) {
 		}
 	}
 	crashed := fs.CrashClone(nil)
-	b2 := open(t, "data", func(c *Config) { c.FS = crashed })
-	s2, present := attach(t, connect(t, b2), "c", false, time.Hour)
-	wantRetained(t, s2, "#", "a/x=49")
-	in := newInbox()
-	a, err := s2.Attach(soon(t), kernel.Subscription{Filter: "a/#", QoS: 1}, 0, in, in)
-	if err != nil || !present {
-		t.Fatal(present, err)
-	}
-	a.Consumer.Credit(100)
+	c = connect(t, open(t, "data", func(c *Config) { c.FS = crashed }))
+	wantRetainedAt(t, c, "#", "a/x=49")
+	_, in := consume(t, c, "q", kernel.ConsumerOptions{}, 100)
 	in.wait(t, 50)
 }
 
@@ -125,8 +119,8 @@ func TestRetainedPowerLoss(t *testing.T) {
 func TestRetainedFollowsLogOrder(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, time.Hour)
-	_, in := subscribe(t, s, "x", 1)
+	declare(t, c, topology.QueueSpec{Name: "x", Durable: true})
+	_, in := consume(t, c, "x", kernel.ConsumerOptions{}, 100)
 	var wg sync.WaitGroup
 	for i := range 4 {
 		p := publisher(t, connect(t, b))
@@ -140,13 +134,12 @@ func TestRetainedFollowsLogOrder(t *testing.T) {
 	}
 	wg.Wait()
 	got := in.wait(t, 80)
-	wantRetained(t, s, "x", "x="+got[79])
+	wantRetainedAt(t, c, "x", "x="+got[79])
 }
 
 func TestRetainedLimits(t *testing.T) {
-	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Retained, c.Limits.RetainedBytes = 2, 100 })
+	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Retained.Messages, c.Limits.Retained.Bytes = 2, 100 })
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, 0)
 	p := publisher(t, c)
 	for _, e := range []struct {
 		name, value string
@@ -161,7 +154,7 @@ func TestRetainedLimits(t *testing.T) {
 			wantCode(t, err, e.code)
 		}
 	}
-	wantRetained(t, s, "#", "b=2", "c=3")
+	wantRetainedAt(t, c, "#", "b=2", "c=3")
 }
 
 // clockAt is a clock that tests advance.
@@ -175,7 +168,6 @@ func TestRetainedExpires(t *testing.T) {
 	clock := &clockAt{}
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = clock.now })
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, 0)
 	p := publisher(t, c)
 	soonOver := expiresAt(clock.now().Add(2 * time.Second))
 	for _, e := range []error{
@@ -186,21 +178,43 @@ func TestRetainedExpires(t *testing.T) {
 			t.Fatal(e)
 		}
 	}
-	wantRetained(t, s, "#", "a=1", "b=1", "c=2", "d=1")
+	wantRetainedAt(t, c, "#", "a=1", "b=1", "c=2", "d=1")
 	clock.add(3 * time.Second)
-	wantRetained(t, s, "#", "a=1", "c=2", "d=1")
-	x := b.retained.of("/")
-	limit := time.After(patience)
-	for x.Len() != 3 {
-		select {
-		case <-limit:
-			t.Fatalf("%d are left", x.Len())
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-	if v, err := b.durable.Get(retain.Key("/", "b")); v != nil || err != nil {
+	wantRetainedAt(t, c, "#", "a=1", "c=2", "d=1")
+	until(t, "three messages are left", func() bool { return b.Retained.Len() == 3 })
+	if v, err := homeStore(t, c).Get(retain.Key(retained.Scope(c.Tenant()), "b")); v != nil || err != nil {
 		t.Errorf("still stored: %q, %v", v, err)
 	}
+}
+
+// homeStore returns the store of the home group of a connection's tenant.
+func homeStore(t testing.TB, c *Conn) *placement.Group {
+	return storeOf(t, c.b, &kernel.Topic{Location: c.Tenant().Home()})
+}
+
+// TestRetainedEndsWithTenant checks that a recreated tenant does not see the old one's messages,
+// and that their keys are deleted.
+func TestRetainedEndsWithTenant(t *testing.T) {
+	b := open(t, t.TempDir())
+	create := func() *Conn {
+		must(t, b.Topology.PutTenant(soon(t), kernel.Tenant{Name: "v"}))
+		c, err := b.Operate(kernel.Identity{Tenant: "v"}, kernel.ConnectionInfo{Protocol: "test"})
+		must(t, err)
+		t.Cleanup(c.Close)
+		return c
+	}
+	old := create()
+	store := homeStore(t, old)
+	must(t, publisher(t, old).retains("a", "old"))
+	must(t, b.Topology.DropTenant(soon(t), "v"))
+	c := create()
+	must(t, publisher(t, c).retains("b", "new"))
+	wantRetainedAt(t, c, "#", "b=new")
+	until(t, "the old key is deleted", func() bool {
+		v, err := store.Get(retain.Key(retained.Scope(old.Tenant()), "a"))
+		return v == nil && err == nil
+	})
+	wantRetainedAt(t, c, "#", "b=new")
 }
 
 // TestRetainedWaitsForPublishes checks that a new subscription sees retained publishes
@@ -208,7 +222,6 @@ func TestRetainedExpires(t *testing.T) {
 func TestRetainedWaitsForPublishes(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	s, _ := attach(t, c, "c", true, 0)
 	p := c.Publisher(nil)
 	for i := range 200 {
 		v := fmt.Sprint(i)
@@ -216,7 +229,7 @@ func TestRetainedWaitsForPublishes(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i%10 == 0 {
-			wantRetained(t, s, "x", "x="+v)
+			wantRetainedAt(t, c, "x", "x="+v)
 		}
 	}
 }
@@ -227,12 +240,13 @@ func TestStartWithManyRetained(t *testing.T) {
 	const n = 50_000
 	dir := t.TempDir()
 	b := open(t, dir)
+	c := connect(t, b)
 	var puts []placement.KV
 	for i := range n {
 		name := fmt.Sprintf("site/%d/temperature", i)
-		puts = append(puts, placement.KV{Key: retain.Key("/", name), Value: retain.Append(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
+		puts = append(puts, placement.KV{Key: retain.Key(retained.Scope(c.Tenant()), name), Value: retain.Append(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
 		if len(puts) == 1000 {
-			if err := b.durable.Put(soon(t), puts); err != nil {
+			if err := homeStore(t, c).Put(soon(t), puts); err != nil {
 				t.Fatal(err)
 			}
 			puts = puts[:0]
@@ -242,7 +256,9 @@ func TestStartWithManyRetained(t *testing.T) {
 	begin := time.Now()
 	b = open(t, dir)
 	t.Logf("opened with %d retained messages in %v", n, time.Since(begin))
-	if got := b.retained.of("/").Len(); got != n {
-		t.Errorf("%d are there", got)
+	c = connect(t, b)
+	must(t, publisher(t, c).retains("site/9999/temperature", "")) // the load may not have reached it
+	if got, err := b.Retained.Count(soon(t), c.Tenant()); got != n-1 {
+		t.Errorf("Count = %d, %v; want %d", got, err, n-1)
 	}
 }

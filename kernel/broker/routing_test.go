@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -8,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 func exchange(t testing.TB, c *Conn, x kernel.Exchange) {
@@ -41,7 +40,7 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		dir := t.TempDir()
 		b := open(t, dir)
 		c := connect(t, b)
-		declare(t, c, QueueSpec{Name: "q", Durable: durable})
+		declare(t, c, topology.QueueSpec{Name: "q", Durable: durable})
 		for _, n := range []string{"a", "b", "c", "stays", "other"} {
 			exchange(t, c, kernel.Exchange{Name: n, Type: kernel.Fanout, Durable: durable, AutoDelete: n != "stays"})
 		}
@@ -51,8 +50,8 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		link(t, c, "other", "c", "")
 		link(t, c, "other", "stays", "")
 		bind(t, c, "c", "q", "")
-		if n := len(b.BindingsTo("/", "c")); n != 3 || len(b.Bindings("/")) != 6 {
-			t.Errorf("%d bindings to c, %d in all", n, len(b.Bindings("/")))
+		if n := len(c.Tenant().Table().BindingsTo("c")); n != 3 || c.Tenant().Table().Bindings() != 6 {
+			t.Errorf("%d bindings to c, %d in all", n, c.Tenant().Table().Bindings())
 		}
 		if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
 			t.Fatal(err)
@@ -61,8 +60,8 @@ func TestAutoDeleteExchangeChain(t *testing.T) {
 		if got := there(c, "a", "b", "c", "stays", "other"); !slices.Equal(got, want) {
 			t.Errorf("left: %v", got)
 		}
-		if len(b.Bindings("/")) != 1 {
-			t.Errorf("bindings left: %+v", b.Bindings("/"))
+		if n := c.Tenant().Table().Bindings(); n != 1 {
+			t.Errorf("%d bindings are left, want 1", n)
 		}
 		shut(t, b)
 		b = open(t, dir)
@@ -106,7 +105,7 @@ func TestRestartRoutes(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	exchange(t, c, kernel.Exchange{Name: "last", Type: kernel.Fanout, Durable: true, Internal: true})
 	exchange(t, c, kernel.Exchange{Name: "x", Type: kernel.Direct, Durable: true, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "y"}}})
 	exchange(t, c, kernel.Exchange{Name: "y", Type: kernel.Fanout, Durable: true})
@@ -127,7 +126,7 @@ func TestRestartRoutes(t *testing.T) {
 
 func TestBadBindings(t *testing.T) {
 	c := connect(t, open(t, t.TempDir()))
-	declare(t, c, QueueSpec{Name: "q"})
+	declare(t, c, topology.QueueSpec{Name: "q"})
 	exchange(t, c, kernel.Exchange{Name: "hash", Type: kernel.ConsistentHash})
 	exchange(t, c, kernel.Exchange{Name: "local", Type: kernel.LocalRandom})
 	for _, b := range []kernel.Binding{
@@ -161,7 +160,7 @@ func (f typed) AppendFields(dst []kernel.Field) []kernel.Field { return append(d
 func TestDynamicRoutes(t *testing.T) {
 	c := connect(t, open(t, t.TempDir()))
 	for _, q := range []string{"one", "two"} {
-		declare(t, c, QueueSpec{Name: q})
+		declare(t, c, topology.QueueSpec{Name: q})
 	}
 	for q, v := range map[string]any{"one": int64(1), "two": "2"} {
 		if err := c.Bind(soon(t), kernel.Binding{Exchange: "amq.headers", Queue: q, Arguments: []kernel.Argument{{Name: "n", Value: v}}}); err != nil {
@@ -210,7 +209,7 @@ func TestDynamicRoutes(t *testing.T) {
 func TestMultipleRoutingKeys(t *testing.T) {
 	c := connect(t, open(t, t.TempDir()))
 	for _, q := range []string{"q1", "q2", "q3"} {
-		declare(t, c, QueueSpec{Name: q})
+		declare(t, c, topology.QueueSpec{Name: q})
 	}
 	bind(t, c, "amq.direct", "q1", "a")
 	bind(t, c, "amq.direct", "q1", "b")
@@ -239,7 +238,7 @@ func BenchmarkDynamic(b *testing.B) {
 	exchange(b, c, kernel.Exchange{Name: "x", Type: kernel.ConsistentHash})
 	for i := range 10 {
 		q := string(rune('a' + i))
-		declare(b, c, QueueSpec{Name: q})
+		declare(b, c, topology.QueueSpec{Name: q})
 		bind(b, c, "x", q, "1")
 		m, err := c.Join(soon(b), kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 		if err != nil {
