@@ -2,7 +2,6 @@ package broker
 
 import (
 	"testing"
-	"testing/synctest"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/topology"
