@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -156,12 +155,6 @@ func TestRetainedLimits(t *testing.T) {
 	}
 	wantRetainedAt(t, c, "#", "b=2", "c=3")
 }
-
-// clockAt is a clock that tests advance.
-type clockAt struct{ ahead atomic.Int64 }
-
-func (c *clockAt) now() time.Time      { return time.Now().Add(time.Duration(c.ahead.Load())) }
-func (c *clockAt) add(d time.Duration) { c.ahead.Add(int64(d)) }
 
 // TestRetainedExpires checks that an expired message is hidden and then removed.
 func TestRetainedExpires(t *testing.T) {
