@@ -192,7 +192,7 @@ func term(l raftgroup.Leadership) uint64 {
 func (n *Node) watchLeader(group uint32, onLead func(term uint64)) func(raftgroup.Leadership) {
 	leads := false
 	return func(l raftgroup.Leadership) {
-		if (leads || l.Leader) && n.awaitStart() {
+		if onLead != nil && (leads || l.Leader) && n.awaitStart() {
 			leads = l.Leader
 			onLead(term(l))
 		}
