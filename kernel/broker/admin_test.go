@@ -1,8 +1,7 @@
-//go:build unported
-
 package broker
 
 import (
+	"fmt"
 	"net"
 	"strings"
 	"sync"
@@ -15,26 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node"
 )
 
-// TestAdminLoginWhileBrokerStarts checks that an administrator can log in while a new
-// leader is still loading its users.
-func TestAdminLoginWhileBrokerStarts(t *testing.T) {
-	slow.Skip(t)
-	b := open(t, t.TempDir())
-	n := b.node
-	s := n.NodeAdmin()
-	from := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
-	defer n.active.Store(b)
-	terms, _, _ := n.Terms()
-	for _, broker := range []*Broker{b, newBroker(n, terms), nil} {
-		n.active.Store(broker)
-		if u, err := s.Login(t.Context(), "guest", "guest", from); err != nil || u.Name != "guest" {
-			t.Errorf("%v, %v", u, err)
-		}
-		if _, err := s.Login(t.Context(), "guest", "wrong", from); kernel.CodeOf(err) != kernel.CodeAccessRefused {
-			t.Errorf("with a wrong password: %v", err)
-		}
-	}
-}
 
 // logBuffer records log output. It is safe for concurrent use.
 type logBuffer struct {
@@ -54,22 +33,15 @@ func (j *logBuffer) String() string {
 	return j.text.String()
 }
 
-// TestRefusedLoginIsLogged checks that a refused login is logged on leaders and followers.
+// TestRefusedLoginIsLogged checks that a refused login is logged with its user and address.
 func TestRefusedLoginIsLogged(t *testing.T) {
 	out := &logBuffer{}
 	b := open(t, t.TempDir(), func(c *Config) { c.Logger = zerolog.New(out) })
-	n := b.node
-	defer n.active.Store(b)
 	from := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1234}
-	for _, broker := range []*Broker{b, nil} {
-		n.active.Store(broker)
-		before := len(out.String())
-		if _, err := n.NodeAdmin().Login(t.Context(), "guest", "wrong", from); kernel.CodeOf(err) != kernel.CodeAccessRefused {
-			t.Errorf("with a wrong password: %v", err)
-		}
-		if said := out.String()[before:]; !strings.Contains(said, "login refused") || !strings.Contains(said, from.String()) || !strings.Contains(said, "guest") {
-			t.Errorf("serving %v: the log says %q", broker != nil, said)
-		}
+	_, err := b.Login(t.Context(), "guest", "wrong", from)
+	wantCode(t, err, kernel.CodeAccessRefused)
+	if said := out.String(); !strings.Contains(said, "login refused") || !strings.Contains(said, from.String()) || !strings.Contains(said, "guest") {
+		t.Errorf("the log says %q, want the refusal with the user and the address", said)
 	}
 }
 
@@ -77,25 +49,52 @@ func TestRefusedLoginIsLogged(t *testing.T) {
 // invalid credentials until it has caught up.
 func TestLoginBeforeCatchUp(t *testing.T) {
 	slow.Skip(t)
-	dirs, at, peers := threePeers(t)
-	awaitLeader(t, peers, 3)
-	for _, p := range peers {
-		p.end(t)
-	}
 	out, from := &logBuffer{}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
-	n, err := NewSupervisor(soon(t), Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.New(out), Cluster: node.Cluster{Listen: at[1], Heartbeat: time.Second}})
-	if err != nil {
-		t.Fatal(err)
+	var configs []Config
+	var brokers []*Broker
+	start := func(i int) *Broker {
+		b, err := Open(soon(t), configs[i])
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { shut(t, b) })
+		return b
 	}
-	defer n.Close()
+	for i := range 3 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		cluster := node.Cluster{Listen: l.Addr().String(), Heartbeat: time.Second}
+		if _ = l.Close(); i > 0 {
+			cluster.Join = []string{configs[0].Cluster.Listen}
+		}
+		configs = append(configs, Config{DataDir: t.TempDir(), NodeID: fmt.Sprint(i + 1), Logger: zerolog.New(out), Cluster: cluster})
+		brokers = append(brokers, start(i))
+	}
+	for _, b := range brokers {
+		select {
+		case <-b.Node.Joined():
+		case <-soon(t).Done():
+			t.Fatal("a node did not join")
+		}
+		if err := b.WaitReady(soon(t)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, b := range brokers {
+		shut(t, b)
+	}
+
+	b := start(1)
 	login := func(user, password string) kernel.Code {
-		_, err := n.NodeAdmin().Login(t.Context(), user, password, from)
+		_, err := b.Login(t.Context(), user, password, from)
 		return kernel.CodeOf(err)
 	}
-	if n.CaughtUp() == nil {
+	if b.Node.CaughtUp() == nil {
 		t.Error("the node reports that it has caught up")
 	}
-	if _, err := n.NodeAdmin().Login(t.Context(), "guest", "guest", from); err != nil {
+	if _, err := b.Login(t.Context(), "guest", "guest", from); err != nil {
 		t.Errorf("login of a known user: %v", err)
 	}
 	for _, user := range []string{"guest", "made-elsewhere"} {
@@ -106,19 +105,11 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 	if said := out.String(); strings.Contains(said, "login refused") {
 		t.Errorf("the log says %s", said)
 	}
-	again := openPeer(t, dirs[0], "1", at[0], "")
-	defer again.end(t)
-	limit := time.Now().Add(patience)
-	for n.CaughtUp() != nil {
-		if time.Now().After(limit) {
-			t.Fatal("the node did not catch up")
-		}
-		select {
-		case <-n.Changed():
-		case <-time.After(10 * time.Millisecond):
-		}
+	start(0)
+	if err := b.WaitReady(soon(t)); err != nil {
+		t.Fatal(err)
 	}
 	if got := login("made-elsewhere", "wrong"); got != kernel.CodeAccessRefused {
-		t.Errorf("with a leader: %v", got)
+		t.Errorf("with a quorum: %v", got)
 	}
 }

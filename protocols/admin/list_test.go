@@ -116,7 +116,7 @@ func TestSplitPath(t *testing.T) {
 
 // No route is shadowed by an earlier one, and every route has a handler.
 func TestRouteTable(t *testing.T) {
-	tab := newTable(resources)
+	tab := newTable()
 	for i := range tab {
 		path := slices.Clone(tab[i].segments)
 		found, args := tab.find(path)

@@ -2,7 +2,7 @@ package admin
 
 import (
 	"fmt"
-	"net/http/httptest"
+	"net/http"
 	"strings"
 	"testing"
 )
