@@ -73,7 +73,7 @@ func TestList(t *testing.T) {
 
 // Sorting reaches embedded, nested and pointer fields by their JSON names.
 func TestLookup(t *testing.T) {
-	row := &queueDetails{queueInfo: queueInfo{Policy: new("p"), Arguments: map[string]any{"x-max-length": int64(5)}}}
+	row := &queueDetails{queueInfo: queueInfo{queueStats: &queueStats{}, Policy: new("p"), Arguments: map[string]any{"x-max-length": int64(5)}}}
 	row.MessagesReady, row.MessageStats.AckDetails.Rate = 7, 1.5
 	for column, want := range map[string]sortKey{
 		"messages_ready":                 {class: 1, number: 7},
