@@ -14,7 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node"
 )
 
-
 // logBuffer records log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu   sync.Mutex
