@@ -71,7 +71,7 @@ func Run(loaded *config.Loaded) error {
 	defer cancel()
 	if err := errors.Join(failure, n.close(ctx)); err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))
-		if n.replicas.Refused() != nil {
+		if n.broker.Node.Refused() != nil {
 			return ConfigError{stopped} // same exit code as a rejection at startup
 		}
 		return stopped
