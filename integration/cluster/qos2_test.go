@@ -1,8 +1,12 @@
 package cluster
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"net"
+	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -74,4 +78,65 @@ func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
 		wantRaw(t, conn, rawPacket(0x50, id)+rawPacket(0x70, id))
 	}
 	h.has(topic, count)
+}
+
+// A client leaves a paused node with a QoS 2 publish unanswered, and resends it to another. The
+// paused node must not store its copy when it continues, whichever data groups it led.
+func TestQoS2ResentAfterPause(t *testing.T) {
+	requireNemeses(t)
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	queues := []string{"q1", "q2", "q3"} // in different data groups
+	setup := openAMQP(t, c.Nodes[0], false)
+	for _, q := range queues {
+		_, err := setup.ch.QueueDeclare(q, true, false, false, false, nil)
+		harness.Must(t, err)
+		harness.Must(t, setup.ch.QueueBind(q, "t", "amq.topic", false, nil))
+	}
+	write := func(conn net.Conn, packets string) {
+		t.Helper()
+		_, err := io.WriteString(conn, packets)
+		harness.Must(t, err)
+	}
+	const id = "\x00\x01"
+	var want []string
+	complete := func(conn net.Conn, first byte, payload string) {
+		t.Helper()
+		write(conn, rawPacket(first, rawText("t")+id+payload))
+		wantRaw(t, conn, rawPacket(0x50, id))
+		write(conn, rawPacket(0x62, id))
+		wantRaw(t, conn, rawPacket(0x70, id))
+		want = append(want, payload)
+	}
+	for i, n := range c.Nodes {
+		client, other := fmt.Sprint("c", i), c.Nodes[(i+1)%3]
+		old := connectRaw(t, n, client)
+		wantRaw(t, old, rawPacket(0x20, "\x00\x00"))
+		complete(old, 0x34, client+" before")
+		harness.Must(t, n.Pause())
+		write(old, rawPacket(0x34, rawText("t")+id+client+" resent"))
+		conn := connectRaw(t, other, client)
+		wantRaw(t, conn, rawPacket(0x20, "\x01\x00"))
+		complete(conn, 0x3c, client+" resent")
+		harness.Must(t, n.Continue())
+		if answer, err := io.ReadAll(old); len(answer) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("the old connection got % x, %v; want it closed without PUBREC", answer, err)
+		}
+		complete(conn, 0x34, client+" after")
+		harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	}
+	check := openAMQP(t, c.Nodes[0], false)
+	for _, q := range queues {
+		var got []string
+		for {
+			m, ok, err := check.ch.Get(q, true)
+			if harness.Must(t, err); !ok {
+				break
+			}
+			got = append(got, string(m.Body))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s has %q, want %q", q, got, want)
+		}
+	}
 }

@@ -8,29 +8,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/edge"
-	front "github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// failoverNode restarts the broker behind a running MQTT server.
-type failoverNode struct {
-	*harness.FailoverNode
-	at harness.Addresses
-}
-
-func newFailoverNode(t *testing.T, limits front.Limits) *failoverNode {
+// startCluster starts three nodes that admit anonymous clients.
+func startCluster(t *testing.T, args ...string) *harness.Cluster {
 	t.Helper()
-	s := &failoverNode{}
-	s.FailoverNode, s.at.MQTT = harness.NewFailoverNode(t, func(door *edge.Edge) harness.Server {
-		return front.NewServer(front.Config{Edge: door, Logger: zerolog.Nop(), Limits: limits})
-	})
-	return s
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: args})
+	must(t, c.WaitHealthy(harness.Timeout))
+	return c
 }
 
 // pump publishes until over is closed and returns the count. Every publish must be
@@ -140,8 +128,7 @@ func drainer(p *peer, want <-chan int) {
 // Twenty leader transfers under load cause no disconnect, failed publish, reordering or
 // QoS 2 duplicate.
 func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
-	slow.Skip(t)
-	s := newFailoverNode(t, front.Limits{})
+	nodes := startCluster(t).Nodes
 	over := make(chan struct{})
 	var progress atomic.Int64
 	var publishing, consuming sync.WaitGroup
@@ -155,11 +142,11 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 				if kept == 0 {
 					filter = "$share/g/" + topic
 				}
-				c := open(t, s.at, req)
+				c := open(t, nodes[qos].Addresses, req)
 				c.subscribe(wire.Filter{Name: filter, QoS: qos})
 				consuming.Go(func() { drainer(c, want) })
 			}
-			p := open(t, s.at, wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("p%d%d", version, qos), Clean: qos == 1, SessionExpiry: 600})
+			p := open(t, nodes[version%3].Addresses, wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("p%d%d", version, qos), Clean: qos == 1, SessionExpiry: 600})
 			publishing.Go(func() {
 				n := pump(p, qos, topic, over, &progress)
 				t.Logf("version %d, QoS %d: %d messages", version, qos, n)
@@ -168,7 +155,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 			})
 		}
 	}
-	for range 20 {
+	for i := range 20 {
 		tick := time.NewTicker(time.Millisecond)
 		for limit, n := time.Now().Add(harness.Timeout), progress.Load()+400; progress.Load() < n; <-tick.C {
 			if time.Now().After(limit) {
@@ -177,41 +164,51 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 			}
 		}
 		tick.Stop()
-		s.StepDown()
-		s.Lead()
+		must(t, nodes[(i+1)%3].Lead()) // of the home group
 	}
 	close(over)
 	publishing.Wait()
 	consuming.Wait()
 }
 
-// Without a leader, clients stay connected and pings are answered. Requests wait a few
+// Without a quorum, clients stay connected and pings are answered. Requests wait a few
 // seconds and are then refused if the protocol version allows it.
 func TestMQTTWithoutLeader(t *testing.T) {
-	slow.Skip(t)
-	s := newFailoverNode(t, front.Limits{ConnectTimeout: 500 * time.Millisecond})
-	c, other, old, oldest := open(t, s.at, v5("c")), open(t, s.at, v5("o")), open(t, s.at, clean(wire.V311)), open(t, s.at, clean(wire.V311))
+	nodes := startCluster(t, "--connections.handshake_timeout=1s").Nodes
+	at := nodes[0].Addresses
+	setQuorum := func(ready bool) {
+		t.Helper()
+		for _, n := range nodes[1:] {
+			if ready {
+				must(t, n.Continue())
+			} else {
+				must(t, n.Pause())
+			}
+		}
+		harness.Wait(t, harness.Timeout, fmt.Sprint("readiness is ", ready), func() bool { return (nodes[0].Get("/health/ready", nil) == nil) == ready })
+	}
+	c, other, old, oldest := open(t, at, v5("c")), open(t, at, v5("o")), open(t, at, clean(wire.V311)), open(t, at, clean(wire.V311))
 	c.subscribe(wire.Filter{Name: "t", QoS: 1})
-	s.StepDown()
+	setQuorum(false)
 	for _, p := range []*peer{c, old} {
 		p.quiet()
 	}
 	c.send(packet(wire.V5, 1, 1, "t", "waits"))
 	c.quiet() // although it is held up
 	oldest.send(packet(wire.V311, 0, 0, "u", "waits too"))
-	if _, a := connect(t, s.at, v5("new")); a.Code != wire.ServerUnavailable {
+	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
 		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
-	if _, a := connect(t, s.at, clean(wire.V311)); a.Code != 3 {
+	if _, a := connect(t, at, clean(wire.V311)); a.Code != 3 {
 		t.Errorf("CONNACK %d, want 3", a.Code)
 	}
-	s.Lead()
+	setQuorum(true)
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 1 || code != 0 {
 		t.Errorf("PUBACK %d 0x%02x, want ID 1 and success", id, code)
 	}
 	c.wantMessages(true, "waits")
 	c.quiet()
-	s.StepDown()
+	setQuorum(false)
 	begin := time.Now()
 	old.send(packet(wire.V311, 1, 1, "t", "refused"))
 	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
@@ -236,7 +233,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
 	}
-	s.Lead()
+	setQuorum(true)
 	for c.publish("t", "again") == wire.QuotaExceeded {
 	}
 	c.wantMessages(true, "again")

@@ -106,8 +106,6 @@ func disconnectReason(code wire.Code, err error) string {
 	switch {
 	case errors.Is(err, errDisconnectWithWill):
 		return "disconnect_with_will"
-	case errors.Is(err, errRefused):
-		return "refused"
 	case isLimit(code):
 		return "limit_exceeded"
 	}

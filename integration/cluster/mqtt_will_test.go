@@ -1,0 +1,58 @@
+package cluster
+
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// The will of a clean session is published once when its node is lost, also if that node led
+// the group that stores the session. Clients of other nodes keep theirs.
+func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	lost, other := c.Nodes[0], c.Nodes[1]
+	harness.Must(t, lost.Lead())
+	a := openAMQP(t, other, false)
+	_, err := a.ch.QueueDeclare("q", true, false, false, false, nil)
+	harness.Must(t, err)
+	for _, key := range []string{"will", "$SYS.clients.*.disconnected"} {
+		harness.Must(t, a.ch.QueueBind("q", key, "amq.topic", false, nil))
+	}
+	messages, err := a.ch.Consume("q", "", false, false, false, false, nil)
+	harness.Must(t, err)
+	connect := func(n *harness.Node, id string) net.Conn {
+		conn, err := net.Dial("tcp", n.MQTT)
+		harness.Must(t, err)
+		t.Cleanup(func() { conn.Close() })
+		const flags = "\xce" // credentials, a will with QoS 1, and a clean session
+		_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04"+flags+"\x00\x00"+rawText(id)+
+			rawText("will")+rawText("will of "+id)+rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+		return conn
+	}
+	next := func(want string) {
+		t.Helper()
+		select {
+		case m := <-messages:
+			if !strings.Contains(string(m.Body), want) {
+				t.Fatalf("got message %q, want one with %q", m.Body, want)
+			}
+		case <-time.After(recoveryTimeout):
+			t.Fatalf("timed out waiting for a message with %q", want)
+		}
+	}
+	connect(lost, "lost")
+	stays := connect(other, "stays")
+	lost.Kill()
+	next(`"client_id":"lost","user":"operator","reason":"node_failure"`)
+	next("will of lost")
+	harness.Must(t, stays.Close())
+	next(`"client_id":"stays","user":"operator","reason":"connection_lost"`)
+	next("will of stays")
+}
