@@ -174,7 +174,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 // Without a quorum, clients stay connected and pings are answered. Requests wait a few
 // seconds and are then refused if the protocol version allows it.
 func TestMQTTWithoutLeader(t *testing.T) {
-	nodes := startCluster(t, "--connections.handshake_timeout=1s").Nodes
+	nodes := startCluster(t, "--connections-handshake-timeout=1s").Nodes
 	at := nodes[0].Addresses
 	setQuorum := func(ready bool) {
 		t.Helper()

@@ -153,6 +153,9 @@ func TestWillsSurviveRestart(t *testing.T) {
 	if _, present := attach(t, connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
 		t.Error("not present")
 	}
+	until(t, "the published wills are deleted", func() bool { // the clock is about to pass the deduplication window
+		return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil && len(storedSession(t, b, "at-once").Outbox) == 0
+	})
 	clock.add(29*time.Minute + 59*time.Second)
 	w.b = b
 	if !w.stored("waits") || w.stored("connected") {
