@@ -97,10 +97,17 @@ func (a *testCluster) hold(d time.Duration) {
 	pause(context.Background(), d+time.Duration(a.rng.Int64N(int64(d)/2)))
 }
 
-// leader returns the leader. On timeout it fails the test and returns the first node.
+// leader returns the leader of the Home group, which with ClusterConfig.DataGroups 1 leads
+// everything.
 func (a *testCluster) leader() *harness.Node {
 	a.t.Helper()
-	n, err := a.c.Leader(recoveryTimeout)
+	return a.groupLeader(harness.HomeGroup)
+}
+
+// groupLeader returns a group's leader. On timeout it fails the test and returns the first node.
+func (a *testCluster) groupLeader(group uint32) *harness.Node {
+	a.t.Helper()
+	n, err := a.c.GroupLeader(group, recoveryTimeout)
 	if err != nil {
 		a.t.Error(err)
 		return a.nodes()[0]
@@ -108,7 +115,32 @@ func (a *testCluster) leader() *harness.Node {
 	return n
 }
 
-// follower returns a random follower.
+// queueGroup returns the data group of a durable queue.
+func (a *testCluster) queueGroup(name string) uint32 {
+	a.t.Helper()
+	return a.locate((*harness.Node).QueueGroup, name)
+}
+
+// topicGroup returns the data group of a topic.
+func (a *testCluster) topicGroup(name string) uint32 {
+	a.t.Helper()
+	return a.locate((*harness.Node).TopicGroup, name)
+}
+
+// locate asks the nodes in turn, because some may be down.
+func (a *testCluster) locate(ask func(*harness.Node, string) (uint32, error), name string) (group uint32) {
+	a.t.Helper()
+	var err error
+	for _, n := range a.nodes() {
+		if group, err = ask(n, name); err == nil {
+			return group
+		}
+	}
+	a.t.Fatalf("find the data group of %s: %v", name, err)
+	return 0
+}
+
+// follower returns a random node other than the leader of the Home group.
 func (a *testCluster) follower() *harness.Node {
 	others := a.without(a.leader())
 	return others[a.rng.IntN(len(others))]

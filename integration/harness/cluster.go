@@ -25,12 +25,15 @@ const (
 // ClusterConfig configures StartCluster.
 type ClusterConfig struct {
 	Nodes        int
-	Network      bool     // each node in a namespace of its own, so that links can be cut; needs root
-	Faults       bool     // run FaultyBinary
-	LoseUnsynced bool     // with Faults, a kill discards unsynced writes
-	Guest        bool     // guest is the administrator, not ClusterUser; not with Network
-	Args         []string // extra arguments for every node
-	Binary       string   // initial binary; empty selects the default
+	Network      bool // each node in a namespace of its own, so that links can be cut; needs root
+	Faults       bool // run FaultyBinary
+	LoseUnsynced bool // with Faults, a kill discards unsynced writes
+	Guest        bool // guest is the administrator, not ClusterUser; not with Network
+	// DataGroups sets cluster.data_groups; 0 means one per node. With 1, Cluster.Leader
+	// leads every queue, topic and session.
+	DataGroups int
+	Args       []string // extra arguments for every node
+	Binary     string   // initial binary; empty selects the default
 }
 
 // Cluster is a cluster with one process per node.
@@ -57,6 +60,7 @@ type Node struct {
 	Logs      string // log file, appended to across restarts
 
 	cluster *Cluster
+	paused  atomic.Bool
 	began   atomic.Bool // started at least once
 	mu      sync.Mutex
 	process
@@ -180,6 +184,7 @@ func (n *Node) Run() error {
 	}
 	n.tee = log
 	n.began.Store(true)
+	n.paused.Store(false)
 	if err := n.start(); err != nil {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
@@ -201,6 +206,9 @@ func (n *Node) peerArguments() (argv []string) {
 		return nil
 	}
 	argv = append(argv, "--cluster", n.Peers)
+	if groups := n.cluster.config.DataGroups; groups != 0 {
+		argv = append(argv, "--cluster-data-groups", strconv.Itoa(groups))
+	}
 	if a := n.cluster.authority; a != nil {
 		cert, key := a.Node(strconv.Itoa(n.ID), n.cluster.Net.Host(n.ID))
 		argv = append(argv, "--cluster-ca", a.CA, "--cluster-cert", cert, "--cluster-key", key)
@@ -232,10 +240,16 @@ func (n *Node) Stop() (code int, err error) {
 }
 
 // Pause suspends the process with SIGSTOP.
-func (n *Node) Pause() error { return n.cmd.Process.Signal(syscall.SIGSTOP) }
+func (n *Node) Pause() error {
+	n.paused.Store(true)
+	return n.cmd.Process.Signal(syscall.SIGSTOP)
+}
 
 // Continue resumes a paused process.
-func (n *Node) Continue() error { return n.cmd.Process.Signal(syscall.SIGCONT) }
+func (n *Node) Continue() error {
+	n.paused.Store(false)
+	return n.cmd.Process.Signal(syscall.SIGCONT)
+}
 
 // Ended returns a channel that is closed when the current process exits.
 func (n *Node) Ended() <-chan struct{} { return n.done }

@@ -5,37 +5,50 @@ import (
 	"errors"
 	"net"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
-// Server is a protocol front-end that keeps running across failovers.
+// Server is a protocol front-end.
 type Server interface {
 	Serve(l net.Listener) error
 	Shutdown(ctx context.Context) error
 }
 
-// FailoverNode is an in-process node that simulates failover by stopping and starting
-// the broker behind a running front-end.
+// FailoverNode is an in-process node with a front-end. It forms a cluster with one data
+// group together with a second node that has no clients.
 type FailoverNode struct {
-	Gateway *edge.Edge
+	Broker *broker.Broker
 
-	t    testing.TB
-	node *broker.Supervisor
-	now  *broker.Broker // nil while there is no leader
+	t          testing.TB
+	peer       *broker.Broker // nil while it is stopped
+	peerConfig broker.Config
 }
 
-// NewFailoverNode starts a leader with the front-end that open returns, and returns its
-// listener address. The node stops during cleanup.
-func NewFailoverNode(t testing.TB, open func(*edge.Edge) Server) (s *FailoverNode, addr string) {
+// NewFailoverNode starts both nodes and the front-end that open returns, and returns its
+// listener address. The node leads at first. Everything stops during cleanup.
+func NewFailoverNode(t testing.TB, open func(*broker.Broker) Server) (s *FailoverNode, addr string) {
 	t.Helper()
-	n, err := broker.NewSupervisor(context.Background(), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
-	Must(t, err)
-	s = &FailoverNode{Gateway: edge.New(edge.Config{Counters: n.Counters, Logger: zerolog.Nop()}), t: t, node: n}
-	server := open(s.Gateway)
+	config := func(id string, join ...string) broker.Config {
+		address, err := freeAddress()
+		Must(t, err)
+		return broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(),
+			Cluster: node.Cluster{Listen: address, Join: join, DataGroups: 1, Heartbeat: 500 * time.Millisecond}}
+	}
+	s = &FailoverNode{t: t}
+	own := config("1")
+	s.peerConfig = config("2", own.Cluster.Listen)
+	s.Broker = s.open(own)
+	t.Cleanup(func() {
+		s.close(s.Broker)
+		s.close(s.peer)
+	})
+	s.RestoreQuorum()
+	server := open(s.Broker)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	Must(t, err)
 	served := make(chan error, 1)
@@ -43,36 +56,63 @@ func NewFailoverNode(t testing.TB, open func(*edge.Edge) Server) (s *FailoverNod
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 		defer cancel()
-		s.Gateway.Shut(errors.New("shutdown"))
 		Must(t, server.Shutdown(ctx))
 		Must(t, <-served)
-		s.StepDown()
-		s.Gateway.Close()
-		Must(t, n.Close())
 	})
-	s.Lead()
 	return s, l.Addr().String()
 }
 
-// Lead starts a new broker, as if the node had won an election.
-func (s *FailoverNode) Lead() {
+func (s *FailoverNode) open(cfg broker.Config) *broker.Broker {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
-	b, err := s.node.Serve(ctx)
+	b, err := broker.Open(ctx, cfg)
 	Must(s.t, err)
-	s.now = b
-	s.Gateway.Set(edge.Local(b))
+	Must(s.t, b.WaitReady(ctx))
+	select {
+	case <-b.Node.Joined():
+	case <-ctx.Done():
+		s.t.Fatalf("node %s did not join the cluster", cfg.NodeID)
+	}
+	return b
 }
 
-// StepDown closes the current broker, if any, leaving no leader.
-func (s *FailoverNode) StepDown() {
+func (s *FailoverNode) close(b *broker.Broker) {
 	s.t.Helper()
-	if s.now == nil {
+	if b == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
-	Must(s.t, s.now.Close(ctx))
-	s.now = nil
+	Must(s.t, b.Close(ctx))
+}
+
+// StepDown transfers the data group's leadership to the other node.
+func (s *FailoverNode) StepDown() { s.move("2") }
+
+// Lead transfers the data group's leadership back.
+func (s *FailoverNode) Lead() { s.move("1") }
+
+func (s *FailoverNode) move(to string) {
+	s.t.Helper()
+	Must(s.t, eventually(Timeout, func() error { return s.Broker.Node.Cluster.Move(context.Background(), HomeGroup, to) }))
+}
+
+// LoseQuorum stops the other node, so that no group keeps a leader.
+func (s *FailoverNode) LoseQuorum() {
+	s.t.Helper()
+	s.close(s.peer)
+	s.peer = nil
+	Must(s.t, eventually(Timeout, func() error {
+		if leader, _ := s.Broker.Node.Leader(HomeGroup); leader != "" {
+			return errors.New("the data group still has a leader")
+		}
+		return nil
+	}))
+}
+
+// RestoreQuorum starts the other node and waits until it is ready.
+func (s *FailoverNode) RestoreQuorum() {
+	s.t.Helper()
+	s.peer = s.open(s.peerConfig)
 }

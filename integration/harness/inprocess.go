@@ -10,7 +10,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
 
@@ -20,13 +19,14 @@ import (
 func InProcess(t testing.TB, limits mqtt.Limits) Addresses {
 	t.Helper()
 	log := zerolog.New(os.Stderr).Level(zerolog.WarnLevel)
-	b, err := broker.Open(broker.Config{DataDir: t.TempDir(), Logger: log, Version: "test"})
+	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), Logger: log, Version: "test"})
 	Must(t, err)
+	Must(t, b.WaitReady(t.Context()))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(errors.Join(err, b.Close(context.Background())))
 	}
-	server, served := mqtt.NewServer(mqtt.Config{Edge: edge.Of(b), Logger: log, Limits: limits}), make(chan error, 1)
+	server, served := mqtt.NewServer(mqtt.Config{Broker: b, Logger: log, Limits: limits}), make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), Timeout)

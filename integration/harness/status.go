@@ -7,14 +7,35 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/leader"
+)
+
+// Groups that every cluster has.
+const (
+	CatalogGroup = 0
+	HomeGroup    = 1 // holds the default tenant's MQTT state and coordinates its Kafka groups
 )
 
 // Status is the response of GET /api/cluster.
 type Status struct {
-	Nodes []StatusNode `json:"nodes"`
+	Nodes  []StatusNode  `json:"nodes"`
+	Groups []StatusGroup `json:"groups"`
+}
+
+// StatusGroup is a Raft group. It names nodes by their IDs.
+type StatusGroup struct {
+	Group    uint32   `json:"group"`
+	Leader   string   `json:"leader"`
+	Term     uint64   `json:"term"`
+	Voters   []string `json:"voters"`
+	Learners []string `json:"learners"`
+	Replicas []string `json:"replicas"` // assigned; the first is the preferred leader
+	Ready    bool     `json:"ready"`
 }
 
 // StatusNode is one node, as another one sees it.
@@ -22,6 +43,8 @@ type StatusNode struct {
 	Name     string `json:"name"`
 	State    string `json:"state"`
 	Draining bool   `json:"draining"`
+	Low      bool   `json:"disk_low"`
+	Slow     bool   `json:"disk_slow"`
 	Version  string `json:"version"`
 	Replicas []struct {
 		Group           uint32 `json:"group"`
@@ -35,6 +58,7 @@ type StatusNode struct {
 // remaining state of a data group, or the catalog.
 type Checksum struct {
 	Catalog   bool   `json:"catalog"`
+	Group     uint32 `json:"group"`
 	Vhost     string `json:"vhost"`
 	Topic     string `json:"topic"`
 	Partition uint64 `json:"partition"`
@@ -44,12 +68,6 @@ type Checksum struct {
 	Records   string `json:"records"`
 	Windows   string `json:"share_groups"`
 }
-
-// Node states.
-const (
-	stateLeader   = "leader"
-	stateFollower = "follower"
-)
 
 var statusClient = &http.Client{Timeout: 10 * time.Second}
 
@@ -90,7 +108,7 @@ func (n *Node) Status() (s Status, err error) {
 	return s, err
 }
 
-// Drain asks the node to transfer its leadership to another node.
+// Drain asks the node to transfer all its leaderships to other nodes.
 func (n *Node) Drain() error {
 	return n.request(http.MethodPut, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
 }
@@ -100,9 +118,42 @@ func (n *Node) Undrain() error {
 	return n.request(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
 }
 
-// Lead transfers leadership to the node.
+// LeadGroup makes the node the leader of a group. It stays a data group's preferred leader.
+func (n *Node) LeadGroup(group uint32) error {
+	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/groups/%d/leader", group), fmt.Appendf(nil, `{"node": "%d"}`, n.ID), nil)
+}
+
+// Lead makes the node the leader of all groups in which it votes, including the catalog.
 func (n *Node) Lead() error {
-	return n.request(http.MethodPut, "/api/cluster/groups/1/leader", fmt.Appendf(nil, `{"node": "%d"}`, n.ID), nil)
+	s, err := n.Status()
+	for _, g := range s.Groups {
+		if err == nil && slices.Contains(g.Voters, strconv.Itoa(n.ID)) {
+			err = n.LeadGroup(g.Group)
+		}
+	}
+	return err
+}
+
+// Rebalance undoes Lead and LeadGroup.
+func (n *Node) Rebalance() error {
+	return n.request(http.MethodPost, "/api/cluster/rebalance", nil, nil)
+}
+
+// QueueGroup returns the data group of a durable queue of the default tenant.
+func (n *Node) QueueGroup(name string) (uint32, error) { return n.dataGroup("queues", name) }
+
+// TopicGroup returns the data group of a topic of the default tenant.
+func (n *Node) TopicGroup(name string) (uint32, error) { return n.dataGroup("topics", name) }
+
+func (n *Node) dataGroup(resource, name string) (uint32, error) {
+	var info struct {
+		Group uint32 `json:"data_group"`
+	}
+	err := n.Get("/api/"+resource+"/%2F/"+url.PathEscape(name), &info)
+	if err == nil && info.Group == 0 {
+		err = fmt.Errorf("%s is not stored in a data group", name)
+	}
+	return info.Group, err
 }
 
 // RemoveNode asks n to remove another node from the cluster.
@@ -127,48 +178,58 @@ func eventually(timeout time.Duration, try func() error) error {
 	}
 }
 
-// Leader waits until all reachable nodes agree on the leader.
-func (c *Cluster) Leader(timeout time.Duration) (leader *Node, err error) {
+// Leader is GroupLeader for HomeGroup.
+func (c *Cluster) Leader(timeout time.Duration) (*Node, error) {
+	return c.GroupLeader(HomeGroup, timeout)
+}
+
+// GroupLeader waits until all reachable nodes that know a group's leader agree on it.
+func (c *Cluster) GroupLeader(group uint32, timeout time.Duration) (leader *Node, err error) {
 	if c.config.Nodes == 1 {
 		return c.Nodes[0], nil
 	}
 	err = eventually(timeout, func() error {
 		leader = nil
 		for _, n := range c.Nodes {
-			s, err := n.Status()
-			if err != nil {
-				continue // the node may be down
+			if n.paused.Load() {
+				continue
 			}
-			for _, m := range s.Nodes {
-				if id, _ := strconv.Atoi(m.Name); m.State == stateLeader && id > 0 && id <= len(c.Nodes) {
+			s, _ := n.Status() // the node may be down
+			for _, g := range s.Groups {
+				if id, _ := strconv.Atoi(g.Leader); g.Group == group && id > 0 && id <= len(c.Nodes) {
 					if leader != nil && leader != c.Nodes[id-1] {
-						return fmt.Errorf("nodes disagree on the leader: %d or %d", leader.ID, id)
+						return fmt.Errorf("nodes disagree on the leader of group %d: %d or %d", group, leader.ID, id)
 					}
 					leader = c.Nodes[id-1]
 				}
 			}
 		}
 		if leader == nil {
-			return errors.New("no leader")
+			return fmt.Errorf("group %d has no leader", group)
 		}
 		return nil
 	})
 	return leader, err
 }
 
-// NextLeader waits for a leader other than last.
-func (c *Cluster) NextLeader(last *Node, timeout time.Duration) (leader *Node, err error) {
+// NextLeader is NextGroupLeader for HomeGroup.
+func (c *Cluster) NextLeader(last *Node, timeout time.Duration) (*Node, error) {
+	return c.NextGroupLeader(HomeGroup, last, timeout)
+}
+
+// NextGroupLeader waits until a group has a leader other than last.
+func (c *Cluster) NextGroupLeader(group uint32, last *Node, timeout time.Duration) (leader *Node, err error) {
 	err = eventually(timeout, func() error {
-		if leader, err = c.Leader(0); err == nil && leader == last {
-			err = fmt.Errorf("node %d is still the leader", last.ID)
+		if leader, err = c.GroupLeader(group, 0); err == nil && leader == last {
+			err = fmt.Errorf("node %d still leads group %d", last.ID, group)
 		}
 		return err
 	})
 	return leader, err
 }
 
-// WaitHealthy waits until there is a leader and every member reports all members as
-// reachable, fully replicated voters.
+// WaitHealthy waits until every member reports all members as reachable and fully
+// replicated, and every group as having its assigned voters and its preferred leader.
 func (c *Cluster) WaitHealthy(timeout time.Duration) error {
 	if c.config.Nodes == 1 {
 		return nil // a single node is healthy once it is ready
@@ -186,26 +247,36 @@ func (c *Cluster) WaitHealthy(timeout time.Duration) error {
 				return fmt.Errorf("status from node %d: %w", n.ID, err)
 			}
 		}
-		_, err := c.Leader(0)
-		return err
+		return nil
 	})
 }
 
 func (c *Cluster) checkHealthy(s Status) error {
 	var bad []string
-	want := 0
+	want, unfit := 0, map[string]bool{}
 	for _, n := range c.Nodes {
 		if !n.Removed {
 			want++
 		}
 	}
 	for _, m := range s.Nodes {
-		good := len(m.Replicas) == 2 && (m.State == stateLeader || m.State == stateFollower)
+		good := slices.Contains([]string{"leader", "follower", "learner"}, m.State)
 		for _, r := range m.Replicas {
-			good = good && r.Votes && r.FullyReplicated
+			good = good && (r.Votes || r.Group == CatalogGroup) && r.FullyReplicated
 		}
 		if !good {
 			bad = append(bad, fmt.Sprintf("%+v", m))
+		}
+		unfit[m.Name] = m.Draining || m.Low || m.Slow
+	}
+	for _, g := range s.Groups {
+		good := g.Leader != "" && len(g.Voters) >= min(want, 3)
+		if g.Group != CatalogGroup {
+			good = good && g.Ready && len(g.Learners) == 0 && slices.Equal(g.Voters, slices.Sorted(slices.Values(g.Replicas))) &&
+				(g.Leader == g.Replicas[0] || unfit[g.Replicas[0]])
+		}
+		if !good {
+			bad = append(bad, fmt.Sprintf("%+v", g))
 		}
 	}
 	if len(bad) > 0 || len(s.Nodes) != want {
@@ -223,14 +294,14 @@ func (s Checksum) same(other Checksum) bool {
 	return s == other
 }
 
-// SameChecksums waits until all nodes report the same catalog and partition checksums.
-// Clients must not publish or declare meanwhile.
+// SameChecksums waits until all replicas of each group report the same checksums. Clients
+// must not publish or declare meanwhile.
 func (c *Cluster) SameChecksums(timeout time.Duration) error {
 	if c.config.Nodes == 1 {
 		return nil
 	}
 	return eventually(timeout, func() error {
-		var first []Checksum
+		first, partitions := map[uint32][]Checksum{}, 0
 		for _, n := range c.Nodes {
 			if n.Removed {
 				continue
@@ -238,22 +309,30 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 			var sums struct {
 				Checksums []Checksum `json:"checksums"`
 			}
-			if err := n.request(http.MethodGet, "/api/cluster/checksums", nil, &sums); err != nil {
+			if err := n.Get("/api/cluster/checksums", &sums); err != nil {
 				return err
 			}
-			if first == nil {
-				first = sums.Checksums
+			groups := map[uint32][]Checksum{}
+			for _, s := range sums.Checksums {
+				if groups[s.Group] = append(groups[s.Group], s); s.Topic != "" {
+					partitions++
+				}
 			}
-			if len(sums.Checksums) != len(first) {
-				return fmt.Errorf("node %d has %d partitions, another one has %d", n.ID, len(sums.Checksums), len(first))
-			}
-			for i, s := range sums.Checksums {
-				if !s.same(first[i]) {
-					return fmt.Errorf("node %d: %+v, another one: %+v", n.ID, s, first[i])
+			for id, list := range groups {
+				if first[id] == nil {
+					first[id] = list
+				}
+				if len(list) != len(first[id]) {
+					return fmt.Errorf("group %d: node %d has %d checksums, another one has %d", id, n.ID, len(list), len(first[id]))
+				}
+				for i, s := range list {
+					if !s.same(first[id][i]) {
+						return fmt.Errorf("node %d: %+v, another one: %+v", n.ID, s, first[id][i])
+					}
 				}
 			}
 		}
-		if len(first) < 3 || !first[0].Catalog || first[0].Index == 0 {
+		if catalog := first[CatalogGroup]; partitions == 0 || len(catalog) == 0 || catalog[0].Index == 0 {
 			return errors.New("catalog or partition checksums are missing")
 		}
 		return nil

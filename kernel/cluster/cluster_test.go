@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -70,7 +71,8 @@ func (d *dir) copied() *dir {
 	return &dir{disk: d.disk.CrashClone(rand.New(rand.NewSource(1))), identity: d.identity}
 }
 
-// member is a running node with its groups.
+// member is a running node with the catalog and one data group. Package node tests replicas
+// that move.
 type member struct {
 	t         *testing.T
 	dir       *dir
@@ -80,6 +82,7 @@ type member struct {
 	catalog   *metasvc.Catalog
 	dataGroup *raftgroup.Group
 	fsm       *countingFSM
+	leaders   Leaders
 	refused   chan *Refusal
 	stopped   bool
 }
@@ -114,7 +117,7 @@ func start(t *testing.T, d *dir, address string, seeds ...string) (*member, erro
 	m := &member{t: t, dir: d, listener: l, fsm: &countingFSM{}, refused: make(chan *Refusal, 1)}
 	m.node, err = Open(Config{
 		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Listeners: map[string]string{"kafka": "k" + d.identity.Node},
-		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, Low: d.low.Load, Slow: d.slow.Load,
+		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, DataGroups: 1, Leaders: &m.leaders, Low: d.low.Load, Slow: d.slow.Load,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +166,8 @@ func (m *member) open() {
 	}
 	timing := raftgroup.Timing{Heartbeat: 300 * time.Millisecond, Lease: 250 * time.Millisecond, Commit: 20 * time.Millisecond}
 	m.catalog, err = metasvc.Open(metasvc.Config{WAL: m.wal, FS: d.disk, Dir: "catalog", NodeID: d.identity.Raft, Bootstrap: bootstrap,
-		Transport: func() (raft.Transport, error) { return m.node.Transport(metasvc.CatalogGroup) }, Timing: timing, Logger: testLog(d.identity.Node)})
+		Transport: func() (raft.Transport, error) { return m.node.Transport(metasvc.CatalogGroup) }, Timing: timing, Logger: testLog(d.identity.Node),
+		OnLead: func(l raftgroup.Leadership) { m.leaders.SetLocal(metasvc.CatalogGroup, l) }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,11 +176,14 @@ func (m *member) open() {
 		t.Fatal(err)
 	}
 	m.dataGroup, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.fsm,
+		Watch:     func(l raftgroup.Leadership) { m.leaders.SetLocal(placedGroup, l) },
 		Bootstrap: bootstrap, Transport: func() (raft.Transport, error) { return m.node.Transport(placedGroup) }, Timing: timing, Logger: testLog(d.identity.Node)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.node.Attach(Replicas{Catalog: m.catalog, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, {ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }}}})
+	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, {ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}},
+		Drop: func(uint32, uint64, uint64) error { return nil }, // only a node that is being removed loses its replica
+		Open: func(uint32, bool) (*Group, error) { return nil, errors.New("replicas do not move in this test") }})
 }
 
 // stop shuts the node down. It is idempotent.
@@ -185,6 +192,7 @@ func (m *member) stop() {
 		return
 	}
 	m.stopped = true
+	m.node.Detach()
 	if m.dataGroup != nil {
 		_ = m.dataGroup.Close()
 		_ = m.catalog.Close()
@@ -283,7 +291,9 @@ func startThreeNodes(t *testing.T) []*member {
 			}
 		}
 	}()
-	until(t, "three voters", func() bool { return votes(list...) })
+	until(t, "three voters", func() bool {
+		return votes(list...) && !slices.ContainsFunc(list, func(m *member) bool { return !m.node.joinDone() })
+	})
 	return list
 }
 
@@ -311,7 +321,7 @@ func TestThreeNodes(t *testing.T) {
 				return false
 			}
 			for _, one := range members {
-				if !one.Reachable || one.Learner || one.Listeners["kafka"] != "k"+one.Node {
+				if !one.Reachable || one.Listeners["kafka"] != "k"+one.Node {
 					return false
 				}
 			}

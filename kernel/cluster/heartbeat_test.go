@@ -45,43 +45,6 @@ func TestLeaderChangePropagatesImmediately(t *testing.T) {
 	}
 }
 
-// TestRebalanceAfterTransfer checks that Rebalance uses the current leader rather than
-// cached status on a node that did not request the transfer.
-func TestRebalanceAfterTransfer(t *testing.T) {
-	list := startThreeNodes(t)
-	until(t, "a leader is elected", func() bool { return leading(list) != nil })
-	for i := range 6 {
-		next, other := list[i%3], list[(i+1)%3]
-		name := next.dir.identity.Node
-		until(t, "leadership is transferred", func() bool {
-			return next.node.Move(t.Context(), placedGroup, name) == nil && leading(list) == next
-		})
-		if serves, err := other.node.Rebalance(t.Context()); err != nil || serves != name {
-			t.Errorf("Rebalance after a transfer to node %s = %s, %v; want that node", name, serves, err)
-		}
-		if leading(list) != next {
-			t.Error("Rebalance moved leadership again")
-		}
-	}
-}
-
-// TestRebalanceAfterFailover checks that Rebalance ignores the cached status of a failed
-// leader.
-func TestRebalanceAfterFailover(t *testing.T) {
-	list := startThreeNodes(t)
-	gone, left := list[0], list[1:]
-	until(t, "the first node leads", func() bool {
-		return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone
-	})
-	left[0].node.heartbeatAll()
-	gone.stop()
-	var next *member
-	until(t, "another node leads", func() bool { next = leading(left); return next != nil })
-	if serves, err := left[0].node.Rebalance(t.Context()); err != nil || serves == "1" {
-		t.Errorf("with leader %s, Rebalance() = %s, %v; want a running node", next.dir.identity.Node, serves, err)
-	}
-}
-
 // TestTransferToNewlyReplicatedNode checks that stale status does not block a transfer
 // to a node that has just become fully replicated.
 func TestTransferToNewlyReplicatedNode(t *testing.T) {
@@ -90,8 +53,8 @@ func TestTransferToNewlyReplicatedNode(t *testing.T) {
 	until(t, "the first node leads", func() bool { return first.Move(t.Context(), placedGroup, first.Self().Node) == nil })
 	next.dir.lacks.Store(true)
 	until(t, "the leader learns that the target is missing segments", func() bool {
-		i := first.fresh(next.dir.identity.Raft)
-		return i != nil && !i.fullyReplicated(placedGroup)
+		g := first.view().replica(next.dir.identity.Raft, placedGroup)
+		return g != nil && !g.FullyReplicated
 	})
 	next.dir.lacks.Store(false)
 	if err := first.Move(t.Context(), placedGroup, next.dir.identity.Node); err != nil {
@@ -108,19 +71,6 @@ func TestStatusAfterNodeStops(t *testing.T) {
 	list[2].stop()
 	if state := n.Status().Nodes[2].State; state != kernel.NodeUnreachable {
 		t.Errorf("state of the stopped node = %s, want unreachable", state)
-	}
-}
-
-// TestRebalanceBeforeElection checks that Rebalance does not choose the failed leader
-// while no successor has been elected.
-func TestRebalanceBeforeElection(t *testing.T) {
-	list := startThreeNodes(t)
-	gone, asked := list[0], list[1].node
-	until(t, "the first node leads", func() bool { return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone })
-	asked.heartbeatAll()
-	gone.stop()
-	if serves, err := asked.Rebalance(t.Context()); err != nil || serves == "1" {
-		t.Errorf("Rebalance() = %s, %v; want a running node", serves, err)
 	}
 }
 
@@ -174,5 +124,18 @@ func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 	w.Acknowledged(1, "b", 5, 9000, true)
 	if p = w.of[watermarkKey{1, "b"}]; !p.near(5, 9100) {
 		t.Error("voter is not caught up after acknowledging entries of the new term")
+	}
+}
+
+// TestRebalanceWithFailedLeader checks that Rebalance does not wait for, or transfer to, a
+// preferred leader that has just failed.
+func TestRebalanceWithFailedLeader(t *testing.T) {
+	list := startThreeNodes(t)
+	gone, asked := list[0], list[1].node
+	until(t, "the first node leads", func() bool { return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone })
+	asked.heartbeatAll()
+	gone.stop()
+	if err := asked.Rebalance(t.Context()); err != nil {
+		t.Errorf("Rebalance() = %v, want nil", err)
 	}
 }

@@ -1,11 +1,12 @@
 package cluster
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -50,7 +51,7 @@ func TestRaftNameIsUnique(t *testing.T) {
 }
 
 // TestNonMembersCanOnlyJoin checks that a non-member that knows the cluster ID cannot
-// open tunnels, read segments or run admin operations.
+// call brokers, read segments or run admin operations.
 func TestNonMembersCanOnlyJoin(t *testing.T) {
 	all := startThreeNodes(t)
 	leader := all[0].node
@@ -59,26 +60,24 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 	stranger.updateSelf(func(i *Identity) { i.Cluster = self.Cluster })
 	_, _, err := stranger.mux.Dial(t.Context(), self.Address, transport.Hello{Kind: transport.KindBroker, To: self.Raft})
 	if err == nil || !strings.Contains(err.Error(), "is not a member") {
-		t.Errorf("tunnel from a non-member: got %v, want a membership error", err)
+		t.Errorf("broker connection from a non-member: got %v, want a membership error", err)
 	}
 	until(t, "the leader rejects the drain", func() bool {
 		refused := false
 		for _, m := range all { // any of them may be the leader
-			var reply operateReply
 			id := m.node.Self()
-			_, err := stranger.links.call(t.Context(), id.Raft, id.Address, methodOperate, operateRequest{Op: opDrain, Node: "2"}, &reply)
-			if err == nil && reply.Reason == "" {
+			reply, _, err := call(t.Context(), stranger, id.Raft, id.Address, clusterpb.NodeClient.Operate, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte("2")})
+			if err == nil && reply.Error == nil {
 				t.Fatal("a drain request from a non-member succeeded")
 			}
-			refused = refused || strings.Contains(reply.Reason, "is not a member")
+			refused = refused || strings.Contains(string(reply.GetError().GetDetail()), "is not a member")
 		}
 		return refused
 	})
 	if m, _ := all[0].catalog.State().Node("2"); m.Draining {
 		t.Error("a non-member drained node 2")
 	}
-	who := peer{Node: self.Node, Raft: self.Raft, Address: self.Address}
-	if _, err := stranger.openRemote(t.Context(), who, segmentRequest{Group: placedGroup, ID: 1}); err == nil || !strings.Contains(err.Error(), "is not a member") {
+	if _, err := openStream(t.Context(), stranger, self.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: placedGroup, Id: 1}); err == nil || !strings.Contains(err.Error(), "is not a member") {
 		t.Errorf("segment request from a non-member: got %v, want a membership error", err)
 	}
 }
@@ -86,25 +85,30 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 // TestJoinRequestValidation checks that oversized or unprintable fields in a join
 // request are rejected, since every node stores and displays them.
 func TestJoinRequestValidation(t *testing.T) {
+	type request = clusterpb.JoinRequest
+	many := map[string]string{}
+	for i := range maxListeners + 1 {
+		many[strconv.Itoa(i)] = ""
+	}
 	good := Identity{Node: "2", Incarnation: "aa", Address: "[fe80::1%eth0]:7420"}
-	if err := (&joinRequest{Version: "1.0 (dev)", Listeners: []catalog.Listener{{Name: "amqp", Address: "h:1"}}}).check(good); err != nil {
+	if err := checkJoin(&request{Version: "1.0 (dev)", Listeners: map[string]string{"amqp": "h:1"}}, good); err != nil {
 		t.Error(err)
 	}
 	long := strings.Repeat("x", maxFieldBytes+1)
 	for name, one := range map[string]struct {
-		req joinRequest
+		req *request
 		id  Identity
 	}{
-		"version":       {joinRequest{Version: "\x1b[31m"}, good},
-		"line":          {joinRequest{Version: "1\nFAKE"}, good},
-		"invalid UTF-8": {joinRequest{Version: "\xff"}, good},
-		"long":          {joinRequest{Version: long}, good},
-		"front":         {joinRequest{Listeners: []catalog.Listener{{Name: "amqp", Address: "\x00"}}}, good},
-		"fronts":        {joinRequest{Listeners: make([]catalog.Listener, maxListeners+1)}, good},
-		"long node":     {joinRequest{}, Identity{Node: long}},
-		"address":       {joinRequest{}, Identity{Node: "2", Address: "h\r\n:1"}},
+		"version":       {&request{Version: "\x1b[31m"}, good},
+		"line":          {&request{Version: "1\nFAKE"}, good},
+		"invalid UTF-8": {&request{Version: "\xff"}, good},
+		"long":          {&request{Version: long}, good},
+		"front":         {&request{Listeners: map[string]string{"amqp": "\x00"}}, good},
+		"fronts":        {&request{Listeners: many}, good},
+		"long node":     {&request{}, Identity{Node: long}},
+		"address":       {&request{}, Identity{Node: "2", Address: "h\r\n:1"}},
 	} {
-		if one.req.check(one.id) == nil {
+		if checkJoin(one.req, one.id) == nil {
 			t.Errorf("%s: the invalid request was accepted", name)
 		}
 	}

@@ -3,12 +3,14 @@ package cluster
 import (
 	"net"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // firewallListener can drop all inbound connections. Outbound connections of its node
@@ -56,25 +58,6 @@ func TestUnreachableLeaderTransfersLeadership(t *testing.T) {
 	propose(t, list...)
 }
 
-// TestConnectivityTransferEligibility checks that leadership never goes to a voter that
-// would transfer it back, and that catalog leadership stays with the data group leader.
-func TestConnectivityTransferEligibility(t *testing.T) {
-	list := startThreeNodes(t)
-	n, other := list[0].node, list[1].node.Self()
-	catalog, dataGroup := &n.replicas.Load().Groups[0], &n.replicas.Load().Groups[1]
-	healthy := &Info{Raft: other.Raft}
-	until(t, "a healthy voter is eligible for the data group but not for the catalog alone", func() bool {
-		return n.Move(t.Context(), placedGroup, n.Self().Node) == nil && n.mayTransferForReach(dataGroup, healthy) && !n.mayTransferForReach(catalog, healthy)
-	})
-	if n.mayTransferForReach(dataGroup, &Info{Raft: other.Raft, Slow: true}) {
-		t.Error("a voter with a slow disk is eligible for the data group")
-	}
-	until(t, "with split leadership, a drained voter is eligible for the catalog only", func() bool {
-		return n.Drain(t.Context(), other.Node, false) == nil && n.Move(t.Context(), placedGroup, list[2].node.Self().Node) == nil &&
-			!n.mayTransferForReach(dataGroup, healthy) && n.mayTransferForReach(catalog, healthy)
-	})
-}
-
 // TestTransferCandidateMustBeStable checks that a voter must stay better connected for
 // some time to receive leadership. It may just be slower to detect a failed member.
 func TestTransferCandidateMustBeStable(t *testing.T) {
@@ -93,47 +76,74 @@ func TestTransferCandidateMustBeStable(t *testing.T) {
 		{"3", 5 * candidateTime, false},
 		{"3", 6 * candidateTime, true},
 	} {
-		if got := o.lasts(step.raft, begin.Add(step.reported)); got != step.want {
+		if got := o.lasts(step.raft, begin.Add(step.reported), candidateTime); got != step.want {
 			t.Errorf("step %+v: got %v", step, got)
 		}
 	}
 }
 
-// TestTransferCandidatesWithFlappingVoter checks that candidate selection tolerates a
-// peer status that disappears between two reads.
-func TestTransferCandidatesWithFlappingVoter(t *testing.T) {
-	list := startThreeNodes(t)
-	n, other := list[0].node, list[1].node.Self().Raft
-	var flapping sync.WaitGroup
-	defer flapping.Wait()
-	flapping.Go(func() {
-		for range 200_000 {
-			n.peers.markUnreachable(other)
-			n.peers.note(other, func(a *peerStatus) { a.at = time.Now() })
-		}
-	})
-	for range 20_000 {
-		n.successors(n.replicas.Load().group(placedGroup), nil)
-	}
-}
-
 // TestStatusReportsLowDisk checks that the status shows which node reported low disk
-// space.
+// space, and that publishers are blocked only once a quorum is low.
 func TestStatusReportsLowDisk(t *testing.T) {
 	list := startThreeNodes(t)
 	n := list[0].node
-	second := list[1].node.Self()
-	until(t, "the peer's status arrives", func() bool { return n.fresh(second.Raft) != nil })
-	low := *n.fresh(second.Raft)
-	low.Low = true
-	member := Member{Node: second.Node, Raft: second.Raft}
-	until(t, "the status shows low disk space", func() bool {
-		n.peers.recordInfo(&low, false, nil) // repeated because the peer's heartbeats overwrite it
-		return n.describe(member, n.fresh(member.Raft), nil).Low
-	})
-	if n.describe(Member{Node: "1", Raft: n.Self().Raft, Self: true}, nil, nil).Low {
-		t.Error("the status shows low disk space for the healthy local node")
+	list[1].dir.low.Store(true)
+	if s := n.Status(); s.Nodes[0].Low || !s.Nodes[1].Low {
+		t.Errorf("low disk on nodes 1 and 2 = %v and %v, want false and true", s.Nodes[0].Low, s.Nodes[1].Low)
 	}
+	if s := n.DiskShortage(); s.Voters != 0 {
+		t.Errorf("shortage with one low voter = %+v, want none", s)
+	}
+	list[2].dir.low.Store(true)
+	until(t, "two low voters are a shortage", func() bool { s := n.DiskShortage(); return s.Short == 2 && s.Voters == 3 })
+	list[0].dir.low.Store(true)
+	until(t, "a follower reports the low leader", func() bool { return list[1].node.DiskShortage().Leader != "" })
+}
+
+// TestDiskShortage checks which combinations of low and unreachable voters leave no quorum.
+func TestDiskShortage(t *testing.T) {
+	for voters, want := range map[string]bool{ // h is healthy, l low, d down
+		"l": false, "hh": false, "hl": true, "hhl": false, "hhd": false, "hll": true, "hld": true, "hdd": false, "hhhll": false, "hhlld": true,
+	} {
+		g := &GroupInfo{Group: 1}
+		v := &view{self: "0", state: &catalog.State{}, infos: map[string]*Info{}}
+		for i, state := range voters {
+			id := strconv.Itoa(i)
+			if g.Voters = append(g.Voters, id); state != 'd' {
+				v.infos[id] = &Info{Low: state == 'l', Groups: []*GroupInfo{g}}
+			}
+		}
+		if got := v.diskShortage().Voters > 0; got != want {
+			t.Errorf("voters %s: shortage = %v, want %v", voters, got, want)
+		}
+	}
+}
+
+// TestLeadershipReturnsToPreferredNode checks that the preferred leader takes over again after
+// a restart, but not while it lacks segments.
+func TestLeadershipReturnsToPreferredNode(t *testing.T) {
+	slowtest.Skip(t)
+	list := startThreeNodes(t)
+	address := list[0].address()
+	list[0].node.Resign(t.Context())
+	if leading(list) == list[0] {
+		t.Error("the node still leads after Resign")
+	}
+	list[0].stop()
+	list[0].dir.lacks.Store(true)
+	back, err := start(t, list[0].dir, address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	list[0] = back
+	for begun := time.Now(); time.Since(begun) < 2*handBackTime; {
+		if propose(t, list...); leading(list) == back {
+			t.Fatal("leadership returned to a node that lacks segments")
+		}
+		<-time.After(100 * time.Millisecond)
+	}
+	back.dir.lacks.Store(false)
+	until(t, "the preferred node leads", func() bool { return leading(list) == back })
 }
 
 // TestLowDiskTransfersLeadership checks that a leader that is low on disk space, and so
@@ -206,7 +216,7 @@ func TestTransferPrefersHealthyDisks(t *testing.T) {
 		pair[0].dir.slow.Store(false)
 		pair[1].dir.slow.Store(true)
 		until(t, "the healthy node is the first candidate", func() bool {
-			return n.HandsBack(bad) && !n.HandsBack(good) && slices.Equal(n.successors(n.replicas.Load().group(placedGroup), nil), []string{good, bad})
+			return slices.Equal(n.view().successors(placedGroup, nil), []string{good, bad})
 		})
 	}
 }

@@ -73,7 +73,7 @@ func TestRejoinWaitsForQuorum(t *testing.T) {
 		t.Fatalf("rejoin returned %v without quorum, want it to wait", err)
 	case <-time.After(3 * joinPause):
 	}
-	if !list[0].node.inGroups(was.dir.identity.Raft) {
+	if !isMember(list[0].node.view().replica(list[0].dir.identity.Raft, placedGroup), was.dir.identity.Raft) {
 		t.Error("the old identity was removed from the Raft groups too early")
 	}
 	back, err := start(t, down.dir, down.address())
@@ -98,7 +98,7 @@ func TestRejoinWaitsForData(t *testing.T) {
 	}
 	until(t, "both peers know that the other is missing segments", func() bool {
 		for i, m := range list[:2] {
-			if info := m.node.fresh(list[1-i].dir.identity.Raft); info == nil || info.fullyReplicated(placedGroup) {
+			if g := m.node.view().replica(list[1-i].dir.identity.Raft, placedGroup); g == nil || g.FullyReplicated {
 				return false
 			}
 		}
@@ -118,7 +118,7 @@ func TestRejoinWaitsForData(t *testing.T) {
 		t.Fatalf("rejoin returned %v with no fully replicated peer, want it to wait", err)
 	case <-time.After(3 * joinPause):
 	}
-	if !list[0].node.inGroups(was.dir.identity.Raft) {
+	if !isMember(list[0].node.view().replica(list[0].dir.identity.Raft, placedGroup), was.dir.identity.Raft) {
 		t.Error("the old identity was removed from the Raft groups too early")
 	}
 	list[1].dir.lacks.Store(false)

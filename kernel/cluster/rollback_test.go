@@ -11,14 +11,14 @@ import (
 // acknowledgements is not mistaken for a rollback. Only a process that has not been
 // checked yet can have a rolled-back directory.
 func TestDelayedStatusIsNotRollback(t *testing.T) {
-	n := &Node{peers: newPeerTable()}
+	n := &Node{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable()}
 	n.rollback = newRollbackDetector(n)
 	n.replicas.Store(&Replicas{})
 	who := Identity{Node: "2", Raft: "2-a", Boot: 7}
 	if _, err := n.peers.register(who); err != nil {
 		t.Fatal(err)
 	}
-	info := Info{Node: "2", Raft: "2-a", Boot: 7, Attached: true, Groups: []GroupInfo{{Group: 1, Term: 4, Last: 10}}}
+	info := &Info{Node: "2", Raft: "2-a", Boot: 7, Attached: true, Groups: []*GroupInfo{{Group: 1, Term: 4, Last: 10}}}
 	if err := n.recordInfo(who, info); err != nil {
 		t.Fatal(err)
 	}

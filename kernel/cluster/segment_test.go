@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
+	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 )
 
 // file is a segment in memory.
@@ -140,11 +140,7 @@ func TestStalledSegmentStreamsTimeOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range maxSegmentStreams {
-		s, err := k.conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, methodSegment)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.SendMsg(segmentRequest{Group: placedGroup, ID: 7}); err != nil {
+		if _, err := clusterpb.NewNodeClient(k.conn).Segment(t.Context(), &clusterpb.SegmentRequest{Group: placedGroup, Id: 7}); err != nil {
 			t.Fatal(err)
 		}
 	}

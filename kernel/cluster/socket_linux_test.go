@@ -28,23 +28,8 @@ func userTimeoutOf(t *testing.T, c net.Conn) (d time.Duration) {
 	return d
 }
 
-// TestTunnelsHaveNoUserTimeout checks that the TCP user timeout applies to all cluster
-// connections except tunnels. A proxied client must stay connected while it does not
-// read or is blocked by an alarm.
-func TestTunnelsHaveNoUserTimeout(t *testing.T) {
-	for name, change := range map[string]func(*Config){"plain": nil, "TLS": newAuthority(t).change} {
-		t.Run(name, func(t *testing.T) {
-			a, b := startNode(t, "1", change), startNode(t, "2", change)
-			know(t, a, b)
-			near, far := tunnelBetween(t, a, b)
-			for _, c := range []net.Conn{near, far} {
-				if d := userTimeoutOf(t, c.(*tunnel).socket()); d != 0 {
-					t.Errorf("TCP user timeout of a tunnel = %v, want 0", d)
-				}
-				_ = c.Close()
-			}
-		})
-	}
+// TestUserTimeout checks that connections between nodes have a TCP user timeout.
+func TestUserTimeout(t *testing.T) {
 	a, b := startNode(t, "1", nil), startNode(t, "2", nil)
 	c, err := a.dial(t.Context(), b.Self().Address)
 	if err != nil {

@@ -87,9 +87,6 @@ func (a *testAuthority) node(id string) *TLS {
 
 func (a *testAuthority) change(c *Config) { c.TLS = a.node(c.Identity.Node) }
 
-// TestSecureTunnel runs the tunnel test over TLS.
-func TestSecureTunnel(t *testing.T) { testTunnel(t, newAuthority(t).change) }
-
 // TestInvalidPeerCertificatesAreRejected checks that a connection fails in both
 // directions if the peer has no certificate from the cluster's CA or presents another
 // node's certificate.
@@ -235,7 +232,6 @@ func TestCertificateExpiryIsLogged(t *testing.T) {
 func TestHandshakeLimiter(t *testing.T) {
 	ours := newAuthority(t)
 	a, b := startNode(t, "1", ours.change), startNode(t, "2", ours.change)
-	know(t, a, b)
 	for _, begin := range [][]byte{nil, {22}, {22, 3, 1, 1, 0, 1}, []byte("GET / HTTP/1.1\r\n\r\n")} {
 		c, err := net.Dial("tcp", b.Self().Address)
 		if err != nil {
@@ -293,40 +289,4 @@ func TestHandshakeReleasesSlotOnClose(t *testing.T) {
 	if len(slots) != 0 {
 		t.Error("a slot is held after Close")
 	}
-}
-
-// TestTunnelDialLimitIsPerNode checks that dials over the limit wait without delaying
-// dials to other nodes.
-func TestTunnelDialLimitIsPerNode(t *testing.T) {
-	all := newTunnels()
-	var ends []func()
-	for range maxTunnelDials {
-		end, err := all.begin(t.Context(), "1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		ends = append(ends, end)
-	}
-	other, err := all.begin(t.Context(), "2")
-	if err != nil {
-		t.Fatal(err)
-	}
-	other()
-	next := make(chan func())
-	go func() {
-		end, err := all.begin(t.Context(), "1")
-		if err != nil {
-			t.Error(err)
-		}
-		next <- end
-	}()
-	select {
-	case <-next:
-		t.Error("a dial over the limit did not wait")
-	default:
-	}
-	for _, end := range ends {
-		end()
-	}
-	(<-next)()
 }

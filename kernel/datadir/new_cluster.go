@@ -29,9 +29,9 @@ type NewCluster struct {
 	Cluster  string // new cluster ID
 	Former   string // previous cluster ID
 	Others   []string
-	Catalog  uint64    // last index of the catalog log
-	Messages uint64    // sum of the last indexes of the data groups' logs
-	Lacks    []Finding // segments and data groups that only other nodes had
+	Catalog  uint64            // last index of the catalog log
+	Messages map[uint32]uint64 // last index of each data group's log
+	Lacks    []Finding         // segments and data groups that only other nodes had
 }
 
 // ForceNewCluster makes a stopped node the only member of a new cluster, keeping its
@@ -154,6 +154,7 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 			ready = append(ready, g.ID)
 		}
 	})
+	out.Messages = map[uint32]uint64{}
 	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
 	for _, id := range ready {
 		home := path.Join(dir, GroupDir(id))
@@ -169,7 +170,7 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 			missing = append(missing, id)
 			lacks.found(home, "this node has no replica of the group", groupName(id)+": everything")
 		default:
-			kept[id], out.Messages = newest, out.Messages+last
+			kept[id], out.Messages[id] = newest, last
 		}
 		for _, s := range in.Segments { // they can no longer be fetched from a peer
 			lacks.found(s.File, s.Err.Error(), lostIn(s, state))

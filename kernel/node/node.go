@@ -21,7 +21,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -52,11 +51,10 @@ type Config struct {
 
 	// The remaining callbacks are not called before Start; the replicas wait for it.
 
-	// OnCatalogLead reports the term in which this node leads the catalog, or 0 when that
-	// ends. Calls are sequential and must return quickly.
-	OnCatalogLead func(term uint64)
-	// OnLead does the same for a data group. A new term may follow without a 0 in between.
-	// The store serves once its WaitReady returns. Close does not report the end of a term.
+	// OnLead reports the term in which this node leads a data group, or 0 when that ends. A
+	// new term may follow without a 0 in between. Calls for one group are sequential and must
+	// return quickly. The store serves once its WaitReady returns. Close does not report the
+	// end of a term.
 	OnLead func(group uint32, store *placement.Group, term uint64)
 	// OnYield is called before a planned transfer of a data group's leadership, and must
 	// return when ctx ends. resume is called when the transfer has succeeded or failed.
@@ -172,33 +170,13 @@ func (n *Node) awaitStart() bool {
 }
 
 // Leader returns the Raft ID of the leader of the catalog (group 0) or of any data group,
-// or "" if it is unknown, and the highest known term. It names this node only after
-// Config.OnLead or Config.OnCatalogLead has returned.
+// or "" if it is unknown, and the highest known term. For a data group it names this node
+// only after Config.OnLead has returned.
 func (n *Node) Leader(group uint32) (raftID string, term uint64) { return n.leaders.Get(group) }
 
 // Changed returns a channel that is closed when a result of Leader changes, the catalog
 // catches up after startup, the node fails or closes, or Notify is called.
 func (n *Node) Changed() <-chan struct{} { return n.leaders.Changed() }
-
-func term(l raftgroup.Leadership) uint64 {
-	if l.Leader {
-		return l.Term
-	}
-	return 0
-}
-
-// watchLeader returns the leadership callback of a replica. It calls onLead when a term of
-// this node begins or ends.
-func (n *Node) watchLeader(group uint32, onLead func(term uint64)) func(raftgroup.Leadership) {
-	leads := false
-	return func(l raftgroup.Leadership) {
-		if onLead != nil && (leads || l.Leader) && n.awaitStart() {
-			leads = l.Leader
-			onLead(term(l))
-		}
-		n.leaders.SetLocal(group, l) // after onLead, which registers the leader's services
-	}
-}
 
 // Fail records a fatal error of the replicas.
 func (n *Node) Fail(err error) {

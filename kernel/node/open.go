@@ -69,7 +69,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	n.Catalog, err = metasvc.Open(metasvc.Config{
 		WAL: n.WAL, FS: fsys, Dir: path.Join(dir, datadir.CatalogDir), NodeID: n.ID(), Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
 		Transport: n.transport(metasvc.CatalogGroup), Timing: n.timing(),
-		OnApply: n.cfg.OnCatalog, OnLead: n.watchLeader(metasvc.CatalogGroup, n.cfg.OnCatalogLead), OnFailure: n.Fail, Logger: n.log,
+		OnApply: n.cfg.OnCatalog, OnLead: func(l raftgroup.Leadership) { n.leaders.SetLocal(metasvc.CatalogGroup, l) }, OnFailure: n.Fail, Logger: n.log,
 	})
 	if err != nil {
 		return err

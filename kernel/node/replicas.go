@@ -75,11 +75,18 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
 	opened := make(chan struct{})
 	defer close(opened)
 	cfg := n.storeConfig(id, bootstrap)
-	cfg.OnLead = n.watchLeader(id, func(term uint64) {
+	var term uint64 // in which this node leads
+	cfg.OnLead = func(l raftgroup.Leadership) {
 		<-opened
-		n.updateDisk(func(d *diskState) { include(d.leads, id, term != 0) })
-		n.cfg.OnLead(id, store, term)
-	})
+		if (term != 0 || l.Leader) && n.awaitStart() {
+			if term = 0; l.Leader {
+				term = l.Term
+			}
+			n.updateDisk(func(d *diskState) { include(d.leads, id, l.Leader) })
+			n.cfg.OnLead(id, store, term)
+		}
+		n.leaders.SetLocal(id, l) // after OnLead, which registers the leader's services
+	}
 	store, err := placement.Open(cfg)
 	if err != nil {
 		return nil, err

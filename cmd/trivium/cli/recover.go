@@ -3,8 +3,10 @@ package cli
 import (
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -111,7 +113,10 @@ func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 	}
 	printFindings(out, r.Lacks)
 	fmt.Fprintf(out, "node %s is now the only member of the new cluster %s; it left cluster %s with nodes %s\n", r.Node, r.Cluster, r.Former, strings.Join(r.Others, ", "))
-	fmt.Fprintf(out, "it has metadata up to Raft index %d, and messages and sessions up to Raft index %d\n", r.Catalog, r.Messages)
+	fmt.Fprintf(out, "it has metadata up to Raft index %d\n", r.Catalog)
+	for _, id := range slices.Sorted(maps.Keys(r.Messages)) {
+		fmt.Fprintf(out, "it has the messages and sessions of data group %d up to Raft index %d\n", id, r.Messages[id])
+	}
 	fmt.Fprintln(out, "Writes confirmed after these indexes are lost. Unconfirmed writes that were in flight may be present.")
 	fmt.Fprintln(out, "Never start the other nodes on their old data directories: they would form a second cluster with the same messages. Join new nodes with empty directories.")
 	return nil
