@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -9,6 +7,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // named publishes a message with a deduplication ID and waits for the outcome.
@@ -39,13 +39,13 @@ func TestDedupPerTarget(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c, other := connect(t, b), connect(t, b)
-	declare(t, c, QueueSpec{Name: "durable", Durable: true})
-	declare(t, c, QueueSpec{Name: "volatile"})
+	declare(t, c, topology.QueueSpec{Name: "durable", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "volatile"})
 	bind(t, c, "amq.topic", "durable", "a.#")
 	bind(t, c, "amq.topic", "volatile", "a.#")
-	reader, _ := attach(t, c, "reader", true, time.Hour)
-	subscribe(t, reader, "a/+", 1)
-	reader.Detach(time.Hour)
+	reader, _ := sessionOf(t, c, "reader", true, time.Hour)
+	subscribeTo(t, reader, "a/+", 1)
+	reader.Close()
 	p, q := publisher(t, c), publisher(t, other)
 	for range 2 {
 		if n := p.named("1", "amq.topic", "a.b", "x"); n != 3 {
@@ -58,7 +58,7 @@ func TestDedupPerTarget(t *testing.T) {
 		return q.p.ToTopic("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")}, q.next)
 	})
 	q.outcome("x", err)
-	declare(t, c, QueueSpec{Name: "late", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "late", Durable: true})
 	bind(t, c, "amq.topic", "late", "a.b")
 	p.named("1", "amq.topic", "a.b", "x")
 	p.named("2", "amq.topic", "a.b", "y")
@@ -78,13 +78,8 @@ func TestDedupPerTarget(t *testing.T) {
 			t.Errorf("%s: %q", name, got)
 		}
 	}
-	reader, _ = attach(t, c, "reader", false, time.Hour)
-	in := newInbox()
-	a, err := reader.Attach(soon(t), kernel.Subscription{Filter: "a/+", QoS: 1}, 0, in, in)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.Consumer.Credit(10)
+	reader, _ = sessionOf(t, c, "reader", false, time.Hour)
+	in := subscribeTo(t, reader, "a/+", 1)
 	if got := in.wait(t, 4); !slices.Equal(got, []string{"x", "y", "z", "z"}) {
 		t.Errorf("subscription: %q", got)
 	}
@@ -98,8 +93,8 @@ func TestDedupDeadLetter(t *testing.T) {
 	args := func(to string) []kernel.Argument {
 		return []kernel.Argument{text("x-dead-letter-exchange", ""), text("x-dead-letter-routing-key", to)}
 	}
-	declare(t, c, QueueSpec{Name: "work", Durable: true, Arguments: args("retry")})
-	declare(t, c, QueueSpec{Name: "retry", Durable: true, Arguments: args("work")})
+	declare(t, c, topology.QueueSpec{Name: "work", Durable: true, Arguments: args("retry")})
+	declare(t, c, topology.QueueSpec{Name: "retry", Durable: true, Arguments: args("work")})
 	p := publisher(t, c)
 	p.named("1", "", "work", "x")
 	p.named("1", "", "retry", "y")
@@ -125,11 +120,11 @@ func TestDedupRetained(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	for _, q := range []string{"durable", "volatile"} {
-		declare(t, c, QueueSpec{Name: q, Durable: q == "durable"})
+		declare(t, c, topology.QueueSpec{Name: q, Durable: q == "durable"})
 		bind(t, c, "amq.topic", q, "a")
 	}
 	p := publisher(t, c)
-	s, _ := attach(t, c, "writer", true, time.Hour)
+	s, _ := sessionOf(t, c, "writer", true, time.Hour)
 	id := kernel.NewDedupID([]byte("1"))
 	r := &kernel.Record{Key: []byte("a"), Value: []byte("x")}
 	for i := range uint16(2) {
@@ -137,13 +132,13 @@ func TestDedupRetained(t *testing.T) {
 		_, err := p.p.WithDedupID(id, func() (int, error) { return p.p.Retain("a", r, p.next) })
 		p.outcome("retained", err)
 		p.next++
-		_, err = p.p.WithDedupID(id, func() (int, error) { return p.p.RetainQoS2(s, i+1, "a", r, p.next) })
+		_, err = s.PublishQoS2(p.p, i+1, "a", r, publish.Options{Retain: true, ID: id}, p.done, p.next)
 		p.outcome("retained once", err)
 		p.next++
-		_, err = p.p.WithDedupID(id, func() (int, error) { return p.p.ToTopicQoS2(s, i+10, "a", r, p.next) })
+		_, err = s.PublishQoS2(p.p, i+10, "a", r, publish.Options{ID: id}, p.done, p.next)
 		p.outcome("once", err)
 	}
-	if n := b.retained.count(); n != 1 {
+	if n := b.Retained.Len(); n != 1 {
 		t.Errorf("%v retained messages", n)
 	}
 	for _, q := range []string{"durable", "volatile"} {
@@ -160,15 +155,14 @@ func TestDedupWindowSettings(t *testing.T) {
 	window := func(ms int) []kernel.Argument {
 		return []kernel.Argument{{Name: "x-" + policy.DedupWindow, Value: int64(ms)}}
 	}
-	declare(t, c, QueueSpec{Name: "off", Durable: true, Arguments: window(0)})
-	declare(t, c, QueueSpec{Name: "minute", Durable: true, Arguments: window(60_000)})
-	declare(t, c, QueueSpec{Name: "plain", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "off", Durable: true, Arguments: window(0)})
+	declare(t, c, topology.QueueSpec{Name: "minute", Durable: true, Arguments: window(60_000)})
+	declare(t, c, topology.QueueSpec{Name: "plain", Durable: true})
 	want := func(off, minute, plain time.Duration) {
 		t.Helper()
-		tn, _ := b.tenant(kernel.DefaultTenant)
 		for name, d := range map[string]time.Duration{"off": off, "minute": minute, "plain": plain} {
-			topic, _ := tn.table.Load().Topic(kernel.Plain, name)
-			for _, info := range b.durable.Topics() {
+			topic, _ := b.View.State().Topic(kernel.DefaultTenant, kernel.Plain, name)
+			for _, info := range storeOf(t, b, topic).Topics() {
 				if info.ID == topic.ID && info.Partitions[0].Retention.DedupWindow() != d {
 					t.Errorf("%s: %+v, want %v", name, info.Partitions[0].Retention, d)
 				}

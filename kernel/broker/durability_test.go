@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -13,6 +11,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -23,7 +24,7 @@ func snapshot(t *testing.T, b *Broker) string {
 	t.Helper()
 	var lines []string
 	add := func(kind string, v any) { lines = append(lines, fmt.Sprintf("%s %+v", kind, v)) }
-	for _, x := range b.Tenants() {
+	for _, x := range b.Topology.Tenants() {
 		add("tenant", x)
 	}
 	for _, u := range b.Users() {
@@ -35,31 +36,27 @@ func snapshot(t *testing.T, b *Broker) string {
 	for _, p := range b.TopicPermissions() {
 		add("topic permission", p)
 	}
-	for _, p := range b.Policies() {
+	for _, p := range b.Topology.Policies() {
 		add("policy", p)
 	}
-	for _, x := range b.Tenants() {
-		tn, _ := b.tenant(x.Name)
-		table := tn.table.Load()
-		table.Exchanges(func(x kernel.Exchange) { add("exchange", x) })
-		table.AllBindings(func(bd kernel.Binding) { add("binding", bd) })
-		tn.mu.Lock()
-		for _, g := range tn.groups {
-			limits, _ := g.dataGroup.Limits(g.id)
-			ready, held, _ := g.dataGroup.Count(g.id)
-			add("group", fmt.Sprintf("%v %v %+v ready %d", g.spec.Address, g.spec.Owner, limits, ready+held))
-		}
-		for id, e := range tn.sessions {
-			for filter, sub := range e.subs {
-				add("subscription", fmt.Sprintf("%s %s %s %+v", tn.name, id, filter, sub.Subscription))
-			}
-			used, high, err := b.durable.Used(soon(t), kernel.SessionName(tn.name, id))
-			add("numbers", fmt.Sprint(tn.name, id, len(used), high, err, b.durable.QoS2Deliveries(kernel.SessionName(tn.name, id))))
-		}
-		tn.mu.Unlock()
+	for _, tenant := range b.View.Tenants() {
+		tenant.Table().Exchanges(func(x kernel.Exchange) { add("exchange", x) })
+		tenant.Table().AllBindings(func(bd kernel.Binding) { add("binding", bd) })
 	}
-	must(t, b.durable.Iterate(nil, func(key, value []byte) error {
-		if string(key) != "start" {
+	location := kernel.Location{Group: 1}
+	_, err := b.Groups.Ops(location).Sync(soon(t), &datagrouppb.SyncRequest{Revision: b.View.Revision()})
+	must(t, err)
+	store, _ := b.Node.Replica(location.Group)
+	for _, g := range store.Groups() {
+		limits, _ := store.Limits(g.ID)
+		ready, held, _ := store.Count(g.ID)
+		add("group", fmt.Sprintf("%s %v %v %+v ready %d", g.Spec.Address.Tenant, g.Spec.Address, g.Spec.Owner, limits, ready+held))
+	}
+	for _, name := range store.Sessions() {
+		add("numbers", fmt.Sprintf("%q %v", name, store.QoS2Deliveries(name)))
+	}
+	must(t, store.Iterate(nil, func(key, value []byte) error {
+		if len(value) > 0 {
 			add("keyed", fmt.Sprintf("%q %q", key, value))
 		}
 		return nil
@@ -72,7 +69,7 @@ func snapshot(t *testing.T, b *Broker) string {
 func fillAll(t *testing.T, b *Broker) {
 	t.Helper()
 	password := "pw"
-	must(t, b.PutTenant(soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
+	must(t, b.Topology.PutTenant(soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
 	must(t, b.PutUser(soon(t), access.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
 	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "u", Configure: ".*", Write: "w.*", Read: ""}))
 	must(t, b.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "two", User: "u", Exchange: "amq.topic", Write: "a", Read: "b"}))
@@ -90,22 +87,24 @@ func fillTenant(t *testing.T, c *Conn) {
 	must(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "h", Type: kernel.Headers, Durable: true,
 		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "amq.fanout"}}}))
 	must(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "hash", Type: kernel.ConsistentHash, Durable: true}))
-	declare(t, c, QueueSpec{Name: "q", Durable: true, Arguments: []kernel.Argument{
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Arguments: []kernel.Argument{
 		{Name: "x-dead-letter-exchange", Value: "h"}, {Name: "x-max-length", Value: int64(100)}, {Name: "x-message-ttl", Value: int64(1e9)}}})
 	must(t, c.Bind(soon(t), kernel.Binding{Exchange: "h", Queue: "q", Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}}}))
 	must(t, c.Bind(soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "hash", Key: "k", ToExchange: true}))
 	bind(t, c, "hash", "q", "1")
-	s, _, err := c.AttachSession(soon(t), AttachRequest{ClientID: "client", Clean: true, Expiry: 1000 * time.Hour}, nil)
+	s, _, err := c.AttachSession(soon(t), session.Request{
+		ClientID: "client", Clean: true, Expiry: 1000 * time.Hour,
+		Will: &kernel.Will{Topic: "w", Delay: 1000 * time.Hour, Record: kernel.Record{Key: []byte("w"), Value: []byte("will")}},
+	}, nil)
 	must(t, err)
-	subscribe(t, s, "s/#", 2)
+	subscribeTo(t, s, "s/#", 2)
 	p := publisher(t, c)
 	p.exchange("amq.direct", "k", "by two exchanges")
 	p.once(s, 7, "s/1", "once")
 	p.once(s, 8, "s/2", "once")
 	p.release(s, 8)
 	must(t, p.retains("r/1", "retained"))
-	must(t, s.SetWill(soon(t), &kernel.Will{Topic: "w", Delay: 1000 * time.Hour, Record: kernel.Record{Key: []byte("w"), Value: []byte("will")}}))
-	must(t, c.CommitOffsets(soon(t), "g", nil))
+	must(t, c.CommitOffsets(epochOf(t, c), "g", nil))
 }
 
 // TestAllStateSurvivesRestart checks that all durable state survives repeated shutdowns
@@ -128,6 +127,13 @@ func TestAllStateSurvivesRestart(t *testing.T) {
 			b := open(t, "/node", at(fs))
 			if got := snapshot(t, b); got != want {
 				t.Errorf("%s, start %d:%s", name, round, difference(want, got))
+			}
+			if round == 2 { // the packet IDs are visible only to an attachment
+				c := connect(t, b)
+				s, _ := sessionOf(t, c, "client", false, time.Hour)
+				if unknown := publisher(t, c).release(s, 7, 8); !slices.Equal(unknown, []uint16{8}) {
+					t.Errorf("%s: unknown packet IDs = %v, want [8]", name, unknown)
+				}
 			}
 			shut(t, b)
 		}
@@ -171,7 +177,7 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 		}})
 		b := open(t, "/node", func(c *Config) { c.FS = fault })
 		armed.Store(true)
-		must(t, b.DropTenant(soon(t), "two"))
+		must(t, b.Topology.DropTenant(soon(t), "two"))
 		armed.Store(false)
 		shut(t, b)
 		if crashed = left.Load() != nil; !crashed {
@@ -180,11 +186,11 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 		b = open(t, "/node", func(c *Config) { c.FS = left.Load() })
 		if b.HasTenant("two") {
 			there++
-			must(t, b.DropTenant(soon(t), "two"))
+			must(t, b.Topology.DropTenant(soon(t), "two"))
 		}
-		if got := snapshot(t, b); strings.Contains(got, "two") {
-			t.Fatalf("after %d operations: %s", after, got)
-		}
+		until(t, fmt.Sprintf("the tenant's state is gone after a crash at operation %d", after), func() bool {
+			return !strings.Contains(snapshot(t, b), "two")
+		})
 		shut(t, b)
 	}
 	if there == 0 {
@@ -196,14 +202,14 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 // power loss before any of its syncs.
 func TestCrashDuringChange(t *testing.T) {
 	topic := func(t *testing.T, c *Conn) {
-		if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+		if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 			t.Fatal(err)
 		}
 		publisher(t, c).topic("q", "1")
 	}
 	queue := func(t *testing.T, c *Conn) {
-		declare(t, c, QueueSpec{Name: "q", Durable: true})
-		declare(t, c, QueueSpec{Name: "$share/other/q", Durable: true})
+		declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+		declare(t, c, topology.QueueSpec{Name: "$share/other/q", Durable: true})
 		bind(t, c, "amq.direct", "q", "k")
 		publisher(t, c).exchange("amq.direct", "k", "1")
 	}
@@ -219,16 +225,16 @@ func TestCrashDuringChange(t *testing.T) {
 		before        func(t *testing.T, c *Conn)
 		change, check func(t *testing.T, c *Conn)
 	}{
-		{name: "declare", change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(0)},
-		{name: "adopt", before: topic, change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
+		{name: "declare", change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(0)},
+		{name: "adopt", before: topic, change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
 		{name: "adopt a subscription's", before: func(t *testing.T, c *Conn) {
-			s, _ := attach(t, c, "client", true, kernel.SessionForever)
-			subscribe(t, s, "$share/q/q", 1)
+			s, _ := sessionOf(t, c, "client", true, kernel.SessionForever)
+			subscribeTo(t, s, "$share/q/q", 1)
 			publisher(t, c).topic("q", "1")
-			s.Detach(kernel.SessionForever)
-		}, change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
+			s.Close()
+		}, change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
 		{name: "adopt a provisional", before: func(t *testing.T, c *Conn) { publisher(t, c).exchange("", "q", "1") },
-			change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
+			change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
 		{name: "bind", before: queue, change: func(t *testing.T, c *Conn) { bind(t, c, "amq.fanout", "q", "") }, check: func(t *testing.T, c *Conn) {
 			publisher(t, c).exchange("amq.fanout", "", "2")
 			ready(2)(t, c)
@@ -246,7 +252,7 @@ func TestCrashDuringChange(t *testing.T) {
 			if n := publisher(t, c).exchange("amq.direct", "k", "2"); n != 0 {
 				t.Errorf("the binding matches %d", n)
 			}
-			declare(t, c, QueueSpec{Name: "q", Durable: true})
+			declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -289,7 +295,7 @@ func TestCrashDuringChange(t *testing.T) {
 func TestBindUnbindRace(t *testing.T) {
 	b := open(t, "/node", func(c *Config) { c.FS = vfstest.NewMem() })
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bd := kernel.Binding{Exchange: kernel.ExchangeDirect, Queue: "q", Key: "k"}
 	for round := range 200 {
 		var wg sync.WaitGroup
@@ -306,8 +312,8 @@ func TestBindUnbindRace(t *testing.T) {
 		}
 		wg.Wait()
 		durable := false
-		b.catalog.State().Bindings(func(*catalog.Binding) { durable = true })
-		if bound := c.tenant.table.Load().HasBinding(bd); bound != durable {
+		b.Node.Catalog.State().Bindings(func(*catalog.Binding) { durable = true })
+		if bound := c.Tenant().Table().HasBinding(bd); bound != durable {
 			t.Fatalf("round %d: bound %v, in the catalog %v", round, bound, durable)
 		}
 	}

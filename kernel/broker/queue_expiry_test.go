@@ -1,32 +1,32 @@
-//go:build unported
-
 package broker
 
 import (
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
-// clock is the real clock plus an offset that tests advance.
-type clock struct{ ahead atomic.Int64 }
-
-func (c *clock) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
-
 // pass advances the clock and runs the expiries that are due.
-func (c *clock) pass(b *Broker, d time.Duration) {
+func (c *clockAt) pass(t *testing.T, b *Broker, d time.Duration) {
+	t.Helper()
+	state := b.View.State()
+	state.Topics(func(topic *kernel.Topic) { storeOf(t, b, topic) }) // a new leader starts the countdowns
 	c.ahead.Add(int64(d))
-	b.expiry.fire()
+	state.Topics(func(topic *kernel.Topic) {
+		_, err := b.Groups.Ops(topic.Location).DeleteIdle(soon(t), &datagrouppb.ShareGroup{Topic: topic.ID[:], Group: []byte(topic.Name)})
+		must(t, err)
+	})
 }
 
-func expiring(name string, ms int64) QueueSpec {
-	return QueueSpec{Name: name, Durable: true, Arguments: []kernel.Argument{{Name: "x-expires", Value: ms}}}
+func expiring(name string, ms int64) topology.QueueSpec {
+	return topology.QueueSpec{Name: name, Durable: true, Arguments: []kernel.Argument{{Name: "x-expires", Value: ms}}}
 }
 
 func hasQueue(b *Broker, name string) bool {
-	_, ok := b.QueueStatus(kernel.DefaultTenant, name)
+	_, ok := b.View.State().Topic(kernel.DefaultTenant, kernel.Plain, name)
 	return ok
 }
 
@@ -37,7 +37,7 @@ const hour = int64(time.Hour / time.Millisecond)
 func TestUnusedQueuesExpire(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
-		spec  QueueSpec
+		spec  topology.QueueSpec
 		use   func(*testing.T, *Conn)
 		stays bool
 	}{
@@ -50,9 +50,9 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			}
 		}},
 		{
-			name: "declaration of a quorum queue", spec: QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments},
+			name: "declaration of a quorum queue", spec: topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments},
 			use: func(t *testing.T, c *Conn) {
-				declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments})
+				declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments})
 			},
 		},
 		{name: "get from the empty queue", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *Conn) {
@@ -65,27 +65,27 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			m, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 			m.Leave()
 		}},
-		{name: "exclusive", spec: QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", hour).Arguments}},
-		{name: "auto-delete, never used", spec: QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", hour).Arguments}},
+		{name: "exclusive", spec: topology.QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", hour).Arguments}},
+		{name: "auto-delete, never used", spec: topology.QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", hour).Arguments}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			var now clock
+			var now clockAt
 			b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
 			c := connect(t, b)
 			declare(t, c, tc.spec)
-			now.pass(b, 50*time.Minute)
+			now.pass(t, b, 50*time.Minute)
 			if !hasQueue(b, "q") {
 				t.Fatal("deleted before its expiry")
 			}
 			if tc.use != nil {
 				tc.use(t, c)
 			}
-			now.pass(b, 50*time.Minute)
+			now.pass(t, b, 50*time.Minute)
 			if hasQueue(b, "q") != tc.stays {
 				t.Fatalf("there: %v, want %v", !tc.stays, tc.stays)
 			}
 			if tc.stays {
-				now.pass(b, time.Hour)
+				now.pass(t, b, time.Hour)
 			}
 			if hasQueue(b, "q") {
 				t.Error("timed out waiting for the deletion")
@@ -105,36 +105,31 @@ func publishLate(t *testing.T, c *Conn) {
 
 // TestExpiryOverflow checks that an expiry too large for a time.Duration never fires.
 func TestExpiryOverflow(t *testing.T) {
-	var now clock
+	var now clockAt
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
-	declare(t, connect(t, b), QueueSpec{Name: "q"})
+	declare(t, connect(t, b), topology.QueueSpec{Name: "q"})
 	putPolicy(t, b, policyOf("p", "", kernel.PolicyQueues, "expires", 1<<62))
-	now.pass(b, 50*365*24*time.Hour)
+	now.pass(t, b, 50*365*24*time.Hour)
 	if !hasQueue(b, "q") {
 		t.Error("deleted, want it kept")
-	}
-	b.expiry.mu.Lock()
-	defer b.expiry.mu.Unlock()
-	if len(b.expiry.waiting) != 1 || b.expiry.waiting[0].at <= b.uptime() {
-		t.Error("the expiry is checked repeatedly")
 	}
 }
 
 func TestConsumersKeepQueues(t *testing.T) {
-	var now clock
+	var now clockAt
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
 	c := connect(t, b)
 	declare(t, c, expiring("q", hour))
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 5)
-	now.pass(b, 3*time.Hour)
+	now.pass(t, b, 3*time.Hour)
 	publisher(t, c).exchange("", "q", "1")
 	in.wait(t, 1)
 	m.Leave()
-	now.pass(b, 59*time.Minute)
+	now.pass(t, b, 59*time.Minute)
 	if !hasQueue(b, "q") {
 		t.Error("the expiry period started before the consumer left")
 	}
-	now.pass(b, 2*time.Minute)
+	now.pass(t, b, 2*time.Minute)
 	if hasQueue(b, "q") {
 		t.Error("the queue did not expire after its consumer left")
 	}
@@ -144,7 +139,7 @@ func TestConsumersKeepQueues(t *testing.T) {
 // the real timer.
 func TestExpiryRestartsWithNode(t *testing.T) {
 	dir := t.TempDir()
-	var now clock
+	var now clockAt
 	b := open(t, dir, func(c *Config) { c.Now = now.now })
 	c := connect(t, b)
 	declare(t, c, expiring("long", hour))
@@ -153,19 +148,19 @@ func TestExpiryRestartsWithNode(t *testing.T) {
 	now.ahead.Add(int64(50 * time.Minute))
 	b = open(t, dir, func(c *Config) { c.Now = now.now })
 	until(t, "the short one is gone", func() bool { return !hasQueue(b, "short") })
-	now.pass(b, 50*time.Minute)
+	now.pass(t, b, 50*time.Minute)
 	if !hasQueue(b, "long") {
 		t.Fatal("the time before the start counted")
 	}
-	now.pass(b, 11*time.Minute)
+	now.pass(t, b, 11*time.Minute)
 	if hasQueue(b, "long") {
 		t.Error("still present, want it deleted")
 	}
 }
 
-// TestManyQueuesExpire checks that one timer deletes all expired queues and no others.
+// TestManyQueuesExpire checks that all expired queues are deleted, and no others.
 func TestManyQueuesExpire(t *testing.T) {
-	var now clock
+	var now clockAt
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
 	c := connect(t, b)
 	const n = 200
@@ -174,16 +169,10 @@ func TestManyQueuesExpire(t *testing.T) {
 		q.Durable = false
 		declare(t, c, q)
 	}
-	b.timers.mu.Lock()
-	timers := len(b.timers.pending)
-	b.timers.mu.Unlock()
-	if timers > 5 {
-		t.Errorf("%d timers", timers)
-	}
 	for hours, want := range []int{n, n / 2, 0} {
-		if got := len(b.QueueStatuses()); got != want {
+		if got := int(b.Topology.QueueCount(kernel.DefaultTenant)); got != want {
 			t.Errorf("after %d h: %d queues, want %d", hours, got, want)
 		}
-		now.pass(b, time.Hour+time.Minute)
+		now.pass(t, b, time.Hour+time.Minute)
 	}
 }
