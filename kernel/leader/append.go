@@ -3,6 +3,7 @@ package leader
 import (
 	"bytes"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,8 +21,10 @@ const (
 	delayedBytes = 16 << 20
 	// delayedOverhead is the memory of a delayed append apart from its data.
 	delayedOverhead = 256
-	// delayedTimeout is how long an append waits for its topics.
+	// delayedTimeout is how long appends wait for their topics, and delayedRetry the pause after a
+	// failed change to one.
 	delayedTimeout = 10 * time.Second
+	delayedRetry   = 50 * time.Millisecond
 	// maxPublishDelay bounds one Wait.
 	maxPublishDelay = 2 * time.Second
 )
@@ -48,23 +51,29 @@ type delayedAppends struct {
 
 type delayedAppend struct {
 	datagroup.Append
-	done     kernel.Completion
-	token    uint64
-	size     int64
-	deadline time.Time
+	done  kernel.Completion
+	token uint64
+	size  int64
 }
 
-// Wait implements datagroup.Group.
-func (l *Leader) Wait(stop <-chan struct{}) error {
-	if q := &l.delayed; q.bytes.Load() > delayedBytes {
-		q.mu.Lock()
-		drained := q.drained
-		q.mu.Unlock()
+// await waits until the list is empty or stop is closed, for at most maxPublishDelay.
+func (q *delayedAppends) await(stop <-chan struct{}) {
+	q.mu.Lock()
+	drained := q.drained
+	q.mu.Unlock()
+	if drained != nil {
 		select {
 		case <-drained:
 		case <-stop:
 		case <-time.After(maxPublishDelay):
 		}
+	}
+}
+
+// Wait implements datagroup.Group.
+func (l *Leader) Wait(stop <-chan struct{}) error {
+	if l.delayed.bytes.Load() > delayedBytes {
+		l.delayed.await(stop)
 		return nil
 	}
 	return l.store.Wait(stop)
@@ -94,8 +103,7 @@ func (l *Leader) resolve(targets *datagroup.Targets) (_ *resolved, ok bool) {
 		return nil, true
 	}
 	r, _ := targets.Resolved.Load().(*resolved)
-	cached := r != nil && r.leader == l
-	if cached && r.generation.Load() == l.generation.Load() {
+	if r != nil && r.leader == l && r.generation.Load() == l.generation.Load() {
 		return r, true
 	}
 	if l.host.revision.Load() < targets.Revision {
@@ -110,12 +118,22 @@ func (l *Leader) resolve(targets *datagroup.Targets) (_ *resolved, ok bool) {
 	if !ok {
 		return nil, false
 	}
-	if !cached {
-		r = l.lookUp(targets.Partitions)
-	}
+	r = l.cached(targets)
 	r.generation.Store(generation)
-	targets.Resolved.Store(r)
 	return r, true
+}
+
+// cached is lookUp with the cache in targets, which may be nil. Partition IDs never change.
+func (l *Leader) cached(targets *datagroup.Targets) *resolved {
+	if targets == nil || len(targets.Partitions) == 0 {
+		return nil
+	}
+	r, _ := targets.Resolved.Load().(*resolved)
+	if r == nil || r.leader != l {
+		r = l.lookUp(targets.Partitions)
+		targets.Resolved.Store(r)
+	}
+	return r
 }
 
 // lookUp finds partitions in the store. A deleted one gets ID 0, whose records the store counts as
@@ -129,18 +147,6 @@ func (l *Leader) lookUp(partitions []datagroup.Partition) *resolved {
 	}
 	r.set = l.store.Targets(r.parts...)
 	return r
-}
-
-// syncPartitions waits for the topics of partitions and then finds them in the store.
-func (l *Leader) syncPartitions(ctx context.Context, revision uint64, partitions []datagroup.Partition) (*resolved, error) {
-	topics := make([]kernel.TopicID, len(partitions))
-	for i, p := range partitions {
-		topics[i] = p.Topic
-	}
-	if err := l.sync(ctx, revision, topics...); err != nil {
-		return nil, err
-	}
-	return l.lookUp(partitions), nil
 }
 
 // write passes an append to the store. r is nil if it has no targets.
@@ -175,7 +181,7 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	if l.ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}
-	d := &delayedAppend{Append: *a, done: done, token: token, size: delayedOverhead, deadline: time.Now().Add(delayedTimeout)}
+	d := &delayedAppend{Append: *a, done: done, token: token, size: delayedOverhead}
 	clone := func(b []byte) []byte {
 		d.size += int64(len(b))
 		return bytes.Clone(b)
@@ -212,9 +218,14 @@ func (l *Leader) drain() {
 		q.list = nil
 		q.mu.Unlock()
 		var size int64
+		failed := l.awaitTopics(list)
 		for _, d := range list {
 			size += d.size
-			if err := l.writeDelayed(d); err != nil && d.done == nil {
+			err := failed
+			if err == nil {
+				err = l.write(&d.Append, l.cached(d.Targets), d.done, d.token)
+			}
+			if err != nil && d.done == nil {
 				l.host.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{})
 			} else if err != nil {
 				d.done.Completed(d.token, kernel.Result{Offset: -1, Err: err})
@@ -229,27 +240,35 @@ func (l *Leader) drain() {
 	}
 }
 
-func (l *Leader) writeDelayed(d *delayedAppend) error {
-	r, ok := l.resolve(d.Targets)
-	if !ok {
-		ctx, cancel := context.WithDeadline(l.ctx, d.deadline)
-		defer cancel()
-		for {
-			var err error
-			if r, err = l.syncPartitions(ctx, d.Targets.Revision, d.Targets.Partitions); err == nil {
-				break
+// awaitTopics waits once for the topics of all listed appends. Waiting for each append would allow
+// only one per commit while a topic keeps changing.
+func (l *Leader) awaitTopics(list []*delayedAppend) error {
+	var revision uint64
+	topics := make(map[kernel.TopicID]bool)
+	var last *datagroup.Targets
+	for _, d := range list {
+		if d.Targets != nil && d.Targets != last {
+			last, revision = d.Targets, max(revision, d.Targets.Revision)
+			for _, p := range last.Partitions {
+				topics[p.Topic] = true
 			}
-			select {
-			case <-time.After(delayedTimeout / 200):
-				continue
-			case <-ctx.Done():
-			}
-			if l.ctx.Err() != nil {
-				return rpc.ErrNotLeader
-			}
-			// After CodeUnavailable the append would be sent again, behind later ones.
-			return kernel.Errorf(kernel.CodeUnknown, "", "", "%v", err)
 		}
 	}
-	return l.write(&d.Append, r, d.done, d.token)
+	ctx, cancel := context.WithTimeout(l.ctx, delayedTimeout)
+	defer cancel()
+	for {
+		err := l.sync(ctx, revision, slices.Collect(maps.Keys(topics))...)
+		switch {
+		case err == nil:
+			return nil
+		case l.ctx.Err() != nil:
+			return rpc.ErrNotLeader
+		case ctx.Err() != nil: // after CodeUnavailable they would be sent again, behind later ones
+			return kernel.Errorf(kernel.CodeUnknown, "", "", "%v", err)
+		}
+		select {
+		case <-time.After(delayedRetry):
+		case <-ctx.Done():
+		}
+	}
 }

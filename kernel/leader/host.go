@@ -209,6 +209,7 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 		return func() {}
 	}
 	resumeAppends := h.groups.Pause(ctx, l.location)
+	l.delayed.await(ctx.Done())
 	l.store.PauseDelivery(true)
 	l.awaitAcks(ctx)
 	l.store.CommitAcks(ctx)

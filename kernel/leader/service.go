@@ -183,16 +183,16 @@ func (s service) DeleteRecords(ctx context.Context, req *datagrouppb.DeleteRecor
 }
 
 func (s service) CheckCapacity(ctx context.Context, req *datagrouppb.CheckCapacityRequest) (*kernelpb.Empty, error) {
-	partitions := make([]datagroup.Partition, len(req.Partitions))
-	for i, p := range req.Partitions {
-		partitions[i] = datagroup.PartitionOf(p)
+	var partitions []datagroup.Partition
+	var topics []kernel.TopicID
+	for _, p := range req.Partitions {
+		partitions, topics = append(partitions, datagroup.PartitionOf(p)), append(topics, kernelpb.TopicID(p.Topic))
 	}
-	r, err := s.l.syncPartitions(ctx, req.Revision, partitions)
-	if err != nil {
+	if err := s.l.sync(ctx, req.Revision, topics...); err != nil {
 		return nil, err
 	}
 	record := req.Record.Kernel()
-	return empty(s.l.store.Full(r.set, &record))
+	return empty(s.l.store.Full(s.l.lookUp(partitions).set, &record))
 }
 
 func (s service) Offsets(ctx context.Context, req *datagrouppb.OffsetsRequest) (*datagrouppb.OffsetsResponse, error) {
