@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"math"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
