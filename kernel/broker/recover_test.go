@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -17,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -25,9 +24,9 @@ import (
 func recoverable(t *testing.T, count int) string {
 	t.Helper()
 	dir := t.TempDir()
-	b := open(t, dir, func(c *Config) { c.Limits.Placement.FlushBytes = 1 << 20 })
+	b := open(t, dir, func(c *Config) { c.Limits.Store.FlushBytes = 1 << 20 })
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	p := publisher(t, c)
 	for i := range count {
 		p.exchange("", "q", fmt.Sprintf("%05d%s", i, strings.Repeat("x", 1<<10)))
@@ -109,7 +108,7 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 func heldIn(t *testing.T, b *Broker) (got []int) {
 	t.Helper()
 	c := connect(t, b)
-	info, err := c.Queue("q")
+	info, err := c.Queue(soon(t), "q")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,9 +130,9 @@ func heldIn(t *testing.T, b *Broker) (got []int) {
 func usable(t *testing.T, b *Broker) {
 	t.Helper()
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "new", Durable: true, Type: kernel.Quorum})
+	declare(t, c, topology.QueueSpec{Name: "new", Durable: true, Type: kernel.Quorum})
 	publisher(t, c).exchange("", "new", "m")
-	if info, err := c.Queue("new"); err != nil || info.Ready != 1 {
+	if info, err := c.Queue(soon(t), "new"); err != nil || info.Ready != 1 {
 		t.Fatalf("%+v, %v", info, err)
 	}
 }
@@ -145,11 +144,11 @@ func TestRecoverLog(t *testing.T) {
 	dir := recoverable(t, count)
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	corruptByte(t, log[len(log)-1], 150<<10)
-	if _, err := Open(Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
+	if _, err := Open(soon(t), Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	found := recovered(t, dir)
-	if len(found) != 1 || !strings.Contains(found[0].Lost, "messages and sessions: entries") {
+	if len(found) != 1 || !strings.Contains(found[0].Lost, "messages and sessions of data group 1: entries") {
 		t.Fatalf("%+v", found)
 	}
 	b := open(t, dir)
@@ -175,7 +174,7 @@ func TestRecoverMember(t *testing.T) {
 	}
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	corruptByte(t, log[len(log)-1], 150<<10)
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "--join") {
+	if _, err := Open(soon(t), Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "--join") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	before := fingerprint(t, dir)
@@ -197,13 +196,13 @@ func TestRecoverNoLog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
+	if _, err := Open(soon(t), Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
 		t.Fatal(err)
 	}
 	found := recovered(t, dir)
 	if len(found) != 3 || !strings.Contains(found[0].What, "no write-ahead log") ||
 		!strings.Contains(found[1].Lost, "users): entries from ") ||
-		!strings.Contains(found[2].Lost, "messages and sessions: entries from ") {
+		!strings.Contains(found[2].Lost, "messages and sessions of data group 1: entries from ") {
 		t.Fatalf("%+v", found)
 	}
 	b := open(t, dir)
@@ -228,7 +227,7 @@ func TestRecoverCheckpoints(t *testing.T) {
 			corruptByte(t, list[1], -1)
 			if all {
 				corruptByte(t, list[0], -1)
-				if _, err := Open(Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
+				if _, err := Open(soon(t), Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
 					t.Fatalf("got %v, want a start-up error with instructions", err)
 				}
 			}
@@ -329,10 +328,10 @@ func TestRecoverCopies(t *testing.T) {
 	src := t.TempDir()
 	b := open(t, src, func(c *Config) {
 		c.FS = smallVolume{vfs.OS()}
-		c.Limits.Placement.FlushBytes = 8 << 20
+		c.Limits.Store.FlushBytes = 8 << 20
 	})
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	p := publisher(t, c)
 	for i := range count {
 		p.exchange("", "q", fmt.Sprintf("%05d%s", i, strings.Repeat("x", 1<<20)))
@@ -360,7 +359,7 @@ func TestRecoverCopies(t *testing.T) {
 				} else {
 					corruptByte(t, name, at)
 				}
-				if b, err := Open(Config{DataDir: dir}); err == nil {
+				if b, err := Open(soon(t), Config{DataDir: dir}); err == nil {
 					shut(t, b)
 					return // the byte was unused
 				} else if !strings.Contains(err.Error(), "trivium recover") {

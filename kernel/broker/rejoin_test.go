@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -35,30 +33,26 @@ func asides(t *testing.T, dir string) []string {
 func TestRejoinAfterCorruption(t *testing.T) {
 	slow.Skip(t)
 	dirs, at, peers := threePeers(t)
-	first, b := awaitLeader(t, peers, 3)
+	const i = 1
+	b := peers[0].Broker
 	publishHundred(t, b)
-	i := 0
-	if peers[i] == first {
-		i = 1
-	}
 	peers[i].end(t)
-	was := peers[i].ID()
+	was := peers[i].Node.ID()
 	corruptByte(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off := Config{DataDir: dirs[i], NodeID: fmt.Sprint(i + 1), Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[i]}}
-	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
+	if _, err := Open(soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("without rejoin: %v", err)
 	}
 	peers[i] = openPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "") // uses its cached peer addresses
-	if peers[i].ID() == was {
+	if peers[i].Node.ID() == was {
 		t.Error("the node kept its ID, want a new one")
 	}
-	_, b = awaitLeader(t, peers, 3)
 	caughtUp(t, peers[i], b)
 	aside := asides(t, dirs[i])
 	if len(aside) != 1 {
 		t.Fatalf("%v", aside)
 	}
-	for _, name := range []string{datadir.WALDir, datadir.CatalogDir, datadir.StoreDir, datadir.NodeFileName, datadir.RejoinName} {
+	for _, name := range []string{datadir.WALDir, datadir.CatalogDir, datadir.GroupDir(1), datadir.GroupDir(3), datadir.NodeFileName, datadir.RejoinName} {
 		if _, err := os.Stat(filepath.Join(aside[0], name)); err != nil {
 			t.Error(err)
 		}
@@ -66,15 +60,15 @@ func TestRejoinAfterCorruption(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dirs[i], datadir.RejoinName)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the node is still joining: %v", err)
 	}
-	if info, err := connect(t, b).Queue("q"); err != nil || info.Ready != 100 {
-		t.Fatalf("%d messages, %v", info.Ready, err)
+	if got := queueLength(t, peers[i].Broker); got != 100 {
+		t.Fatalf("the queue has %d messages, want 100", got)
 	}
 	peers[i].end(t)
 	peers[i] = openPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "")
 	peers[i].end(t)
 	corruptByte(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off.Cluster.Rejoin = true
-	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrRejoined) || !strings.Contains(err.Error(), filepath.Base(aside[0])) {
+	if _, err := Open(soon(t), off); !errors.Is(err, datadir.ErrRejoined) || !strings.Contains(err.Error(), filepath.Base(aside[0])) {
 		t.Errorf("a second time: %v", err)
 	}
 	for j, p := range peers {
@@ -91,14 +85,13 @@ func TestRejoinNotForAMissingLog(t *testing.T) {
 	dirs, at := []string{t.TempDir(), t.TempDir()}, []string{freePort(t), freePort(t)}
 	a := openPeer(t, dirs[0], "1", at[0], "")
 	b := openPeer(t, dirs[1], "2", at[1], at[0])
-	awaitLeader(t, []*peer{a, b}, 2)
 	b.end(t)
 	if err := os.Rename(filepath.Join(dirs[1], datadir.WALDir), filepath.Join(t.TempDir(), datadir.WALDir)); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	_, err := NewSupervisor(ctx, Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[1], Rejoin: true}})
+	_, err := Open(ctx, Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[1], Rejoin: true}})
 	if !errors.Is(err, datadir.ErrIncomplete) || !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("%v", err)
 	}
