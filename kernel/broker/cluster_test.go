@@ -105,7 +105,7 @@ func TestFailover(t *testing.T) {
 // queueLength returns the number of ready messages in queue q.
 func queueLength(t *testing.T, b *Broker) int64 {
 	t.Helper()
-	info, err := connect(t, b).Queue(soon(t), "q")
+	info, err := connect(t, b).Queue("q")
 	if err != nil {
 		t.Fatal(err)
 	}

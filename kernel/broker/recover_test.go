@@ -108,7 +108,7 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 func heldIn(t *testing.T, b *Broker) (got []int) {
 	t.Helper()
 	c := connect(t, b)
-	info, err := c.Queue(soon(t), "q")
+	info, err := c.Queue("q")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func usable(t *testing.T, b *Broker) {
 	c := connect(t, b)
 	declare(t, c, topology.QueueSpec{Name: "new", Durable: true, Type: kernel.Quorum})
 	publisher(t, c).exchange("", "new", "m")
-	if info, err := c.Queue(soon(t), "new"); err != nil || info.Ready != 1 {
+	if info, err := c.Queue("new"); err != nil || info.Ready != 1 {
 		t.Fatalf("%+v, %v", info, err)
 	}
 }

@@ -176,8 +176,11 @@ func (n *Node) askOne(ctx context.Context, address string) (w JoinResponse, lead
 	switch {
 	case err == nil && reply.Refused != nil:
 		err = decodeRefusal(reply.Refused, "")
-	case err == nil:
-		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret}, reply.Leader, nil
+	case err == nil && reply.Leader != "":
+		return JoinResponse{}, reply.Leader, nil
+	case err == nil: // the leader gets this node's first heartbeats
+		err = n.peerCache.set(reply.Cluster, []peer{{Node: who.Node, Raft: who.Raft, Incarnation: who.Incarnation, Address: who.Address}})
+		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret}, "", err
 	}
 	switch {
 	case who.Cluster != "":
@@ -240,7 +243,6 @@ func (n *Node) answerJoin(ctx context.Context, from Identity, req *clusterpb.Joi
 	}
 	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
 		Address: from.Address, Listeners: sortedListeners(req.Listeners), Version: req.Version}})
-	n.triggerHeartbeat()
 	return "", err
 }
 

@@ -177,6 +177,10 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 	if err != nil {
 		return nil, err
 	}
+	if raftID != "" && who.Cluster == "" { // the connection would never register the peer
+		_ = c.Close()
+		return nil, &Refusal{Code: transport.CodeStarting, Reason: "the node has not joined a cluster yet"}
+	}
 	k := &link{who: who, address: address}
 	if k.conn, err = l.open(c); err != nil {
 		_ = c.Close()
