@@ -179,11 +179,13 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 		}
 	}
 	all(0, clients)
+	group, err := c.Nodes[0].QueueGroup("work")
+	harness.Must(t, err)
 	for round := 1; round <= 3; round++ {
-		leader, err := c.Leader(recoveryTimeout)
+		leader, err := c.GroupLeader(group, recoveryTimeout)
 		harness.Must(t, err)
 		harness.Must(t, leader.Drain())
-		_, err = c.NextLeader(leader, recoveryTimeout)
+		_, err = c.NextGroupLeader(group, leader, recoveryTimeout)
 		harness.Must(t, err)
 		all(round, clients)
 		harness.Must(t, leader.Undrain())
@@ -193,7 +195,7 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 			t.Errorf("node %d: %d publishes were refused by drains", k.node.ID, n)
 		}
 	}
-	leader, err := c.Leader(recoveryTimeout)
+	leader, err := c.GroupLeader(group, recoveryTimeout)
 	harness.Must(t, err)
 	var left []*amqpClient
 	for _, k := range clients {

@@ -38,9 +38,10 @@ func TestThreeNodes(t *testing.T) {
 func TestFailoverTime(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 5)
+	group := a.probeGroup()
 	var took []time.Duration
 	for range 20 {
-		n := a.leader()
+		n := a.groupLeader(group)
 		begin := time.Now()
 		n.Kill()
 		took = append(took, confirmed(t, a.c.Nodes, begin))
@@ -55,12 +56,13 @@ func TestFailoverTime(t *testing.T) {
 func TestDrainTime(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 6)
+	group := a.probeGroup()
 	var took []time.Duration
 	for range 5 {
-		n := a.leader()
+		n := a.groupLeader(group)
 		begin := time.Now()
 		a.must(n.Drain(), "drain")
-		_, err := a.c.NextLeader(n, recoveryTimeout)
+		_, err := a.c.NextGroupLeader(group, n, recoveryTimeout)
 		a.must(err, "after the drain")
 		took = append(took, confirmed(t, a.c.Nodes, begin))
 		a.must(n.Undrain(), "undo the drain")
@@ -68,6 +70,13 @@ func TestDrainTime(t *testing.T) {
 	}
 	report(t, "drain of the leader to the next confirm", took, drainTime)
 	a.verify()
+}
+
+// probeGroup returns the data group of the queue that confirmedBy publishes to.
+func (a *testCluster) probeGroup() uint32 {
+	a.t.Helper()
+	confirmed(a.t, a.c.Nodes, time.Now())
+	return a.queueGroup("probe")
 }
 
 // confirmed tries the nodes in turn, each for a short time, until one confirms, and
@@ -94,16 +103,18 @@ func confirmedBy(n *harness.Node) bool {
 	if conn.ch.Confirm(false) != nil {
 		return false
 	}
-	if _, err := conn.ch.QueueDeclare("probe", true, false, false, false, nil); err != nil {
-		return false
-	}
-	confirm, err := conn.ch.PublishWithDeferredConfirm("", "probe", false, false, amqp.Publishing{Body: []byte("x")})
+	returned := conn.ch.NotifyReturn(make(chan amqp.Return, 1))
+	confirm, err := conn.ch.PublishWithDeferredConfirm("", "probe", true, false, amqp.Publishing{Body: []byte("x")})
 	if err != nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), failoverTime)
 	defer cancel()
 	ok, err := confirm.WaitContext(ctx)
+	if len(returned) > 0 { // only then, because a declare waits for the lease of a dead node
+		_, _ = conn.ch.QueueDeclare("probe", true, false, false, false, nil)
+		return false
+	}
 	return err == nil && ok
 }
 

@@ -81,7 +81,7 @@ func TestConnectionsShowTheirNode(t *testing.T) {
 // A partitioned leader nacks in-flight publishes and disconnects publishers without
 // confirms. Other connections resume when the partition heals.
 func TestClientsOfLeaderCutOff(t *testing.T) {
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, DataGroups: 1})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	last, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
