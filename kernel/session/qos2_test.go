@@ -25,7 +25,7 @@ var queues = []string{"q1", "q2"}
 type world struct {
 	t     *testing.T
 	ctx   context.Context
-	fs    *vfstest.Mem
+	fs    *vfstest.MemFS
 	b     *broker.Broker
 	admin *broker.Conn
 	conn  *connection
