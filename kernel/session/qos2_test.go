@@ -83,6 +83,7 @@ func (w *world) must(err error) {
 
 func (w *world) start() {
 	cfg := broker.Config{DataDir: "data", FS: w.fs}
+	cfg.Cluster.Listen = "127.0.0.1:0" // only a cluster has several data groups
 	cfg.Cluster.DataGroups, cfg.Limits.Sessions.TakeoverBurst = len(queues), 1000
 	b, err := broker.Open(w.ctx, cfg)
 	w.must(err)
@@ -144,9 +145,12 @@ func (c *connection) release(packetID uint16) error {
 func (w *world) check(want ...string) {
 	w.t.Helper()
 	slices.Sort(want)
-	for _, q := range queues {
+	for i, q := range queues {
 		m, err := w.admin.Join(w.ctx, kernel.QueueAddress(kernel.DefaultTenant, q), kernel.ConsumerOptions{Pull: true}, nil)
 		w.must(err)
+		if m.Location().Group != uint32(i+1) {
+			w.t.Fatalf("%s is in %v, want data group %d", q, m.Location(), i+1)
+		}
 		var got []string
 		for before := -1; before < len(got); {
 			before = len(got)
@@ -220,7 +224,8 @@ func TestCleanStartForgetsPacketIDs(t *testing.T) {
 // TestHistories runs a client through seeded sequences of disconnects, crashes and stalled
 // connections that wake up later. Each message must be stored once in both data groups.
 func TestHistories(t *testing.T) {
-	for seed := range uint64(3) {
+	slow.Skip(t)
+	for seed := range uint64(5) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { runHistory(newWorld(t), rand.New(rand.NewPCG(seed, 0))) })
 	}
 }
