@@ -81,7 +81,7 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	data[at] ^= 1
 	must(t, os.WriteFile(log, data, 0o600))
 	expectOutput(t, 1, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "corrupt", "--accept-loss")
-	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--accept-loss", "--yes"}, "corrupt at", "messages and sessions: entries", "lost+", "is now the only member")
+	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--accept-loss", "--yes"}, "corrupt at", "messages and sessions of data group", "lost+", "is now the only member")
 	must(t, left.Run())
 	checkState(t, left.Addresses, counts{150, 150, 150})
 }

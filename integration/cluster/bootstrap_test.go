@@ -29,7 +29,7 @@ func TestWipedBootstrapNode(t *testing.T) {
 }
 
 // A new cluster tolerates a node failure as soon as three nodes are ready. A fourth node
-// becomes ready as a non-voter.
+// becomes ready although another one is down.
 func TestReadyClusterSurvivesBootstrapNode(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	ready := func(n *harness.Node) {

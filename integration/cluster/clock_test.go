@@ -14,7 +14,7 @@ import (
 // transfers.
 func TestClockJumps(t *testing.T) {
 	requireNemeses(t)
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
 	a.waitHealthy()
 	c := openAMQP(t, a.leader(), true)
 	declare := func(queue string, ttl int) {

@@ -48,7 +48,7 @@ func TestClusterCommands(t *testing.T) {
 	second, third := c.Nodes[first.ID%3], c.Nodes[(first.ID+1)%3]
 	for _, n := range c.Nodes {
 		want(n, "cluster status", 0, "leader")
-		want(n, "cluster status -o json", 0, `"state": "follower"`)
+		want(n, "cluster status -o json", 0, `"state": "leader"`)
 	}
 	want(second, fmt.Sprintf("cluster drain %d --wait", first.ID), 0, "is drained")
 	if s, err := second.Status(); err != nil || !drained(s, first) {
@@ -58,10 +58,10 @@ func TestClusterCommands(t *testing.T) {
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "can become leader again")
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command
-		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the active leader")
+		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the leader of group 1")
 		serves(n)
 	}
-	want(third, "cluster rebalance --wait", 0, "is the active leader")
+	want(third, "cluster rebalance --wait", 0, "leaders by group: ")
 	second.Kill()
 	harness.Must(t, second.Run())
 	want(second, "cluster status --wait", 0, "leader")
@@ -105,7 +105,7 @@ func drained(s harness.Status, n *harness.Node) bool {
 // A transfer to a hung node is refused without interrupting clients.
 func TestMoveToANodeThatHangs(t *testing.T) {
 	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 1)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}, 1)
 	leader, hung := a.leader(), a.follower()
 	harness.Must(t, hung.Pause())
 	if out, code := command(t, leader, fmt.Sprint("cluster move 1 ", hung.ID)); code != 1 {

@@ -29,13 +29,39 @@ const (
 	restartTime = 20 * time.Second
 )
 
+// An empty cluster with six data groups uses little CPU.
+func TestSixGroupsAtRest(t *testing.T) {
+	requireNemeses(t)
+	newIdleCluster(t, harness.ClusterConfig{Nodes: 6}).checkIdle()
+}
+
+// checkIdle measures each node's CPU use without clients.
+func (a *testCluster) checkIdle() {
+	t := a.t
+	if _, err := os.Stat("/proc/self/stat"); err != nil {
+		t.Skip("there is no /proc to tell what a process takes")
+	}
+	pause(t.Context(), 5*time.Second) // let pending writes finish
+	used := make([]time.Duration, len(a.c.Nodes))
+	for i, n := range a.c.Nodes {
+		used[i] = cpuTime(t, n)
+	}
+	begin := time.Now()
+	pause(t.Context(), restTime) // measure idle CPU
+	took := time.Since(begin)
+	for i, n := range a.c.Nodes {
+		share := float64(cpuTime(t, n)-used[i]) / float64(took)
+		t.Logf("node %d takes %.1f %% of a core at rest", n.ID, 100*share)
+		if share > restCPU {
+			t.Errorf("idle CPU exceeds %.0f %%", 100*restCPU)
+		}
+	}
+}
+
 // A cluster with 5,000 queues and 1,000 partitions shares fsyncs, uses little CPU when
 // idle and restarts quickly.
 func TestManyQueuesAtRest(t *testing.T) {
 	requireNemeses(t)
-	if _, err := os.Stat("/proc/self/stat"); err != nil {
-		t.Skip("there is no /proc to tell what a process takes")
-	}
 	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(6, 0))}
 	a.waitHealthy()
 	begin := time.Now()
@@ -52,21 +78,7 @@ func TestManyQueuesAtRest(t *testing.T) {
 		t.Error("fsyncs are not batched across queues")
 	}
 	a.waitHealthy()
-	pause(t.Context(), 5*time.Second) // let pending writes finish
-	used := make([]time.Duration, 3)
-	for i, n := range a.c.Nodes {
-		used[i] = cpuTime(t, n)
-	}
-	begin = time.Now()
-	pause(t.Context(), restTime) // measure idle CPU
-	took := time.Since(begin)
-	for i, n := range a.c.Nodes {
-		share := float64(cpuTime(t, n)-used[i]) / float64(took)
-		t.Logf("node %d takes %.1f %% of a core at rest", n.ID, 100*share)
-		if share > restCPU {
-			t.Errorf("idle CPU exceeds %.0f %%", 100*restCPU)
-		}
-	}
+	a.checkIdle()
 	for _, n := range []*harness.Node{a.follower(), a.leader()} {
 		n.Kill()
 		begin := time.Now()

@@ -21,7 +21,7 @@ func TestElectionsInARing(t *testing.T) {
 	a.verify()
 }
 
-// The two Raft leaders are co-located even if the only fully connected node is drained.
+// The only fully connected node serves its clients even if it is drained.
 func TestElectionsInARingWithADrain(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
@@ -33,11 +33,10 @@ func TestElectionsInARingWithADrain(t *testing.T) {
 	}
 }
 
-// The two Raft leaders are co-located even if no node has better connectivity than they
-// do.
+// A node that reaches the leaders serves its clients even if no node reaches all others.
 func TestElectionsInARingOfFour(t *testing.T) {
 	requireNemeses(t)
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true})
 	middle := a.leader()
 	ends := a.without(middle)
 	learner := a.c.Add()

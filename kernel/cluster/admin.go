@@ -174,7 +174,7 @@ func (n *Node) remove(ctx context.Context, op *clusterpb.Operation) error {
 		return err
 	}
 	if m.Raft == v.self { // the error makes the caller retry at the next leader
-		if err := n.transferAway(ctx, v, r.group(metasvc.CatalogGroup), nil); err != nil {
+		if err := n.transferAway(ctx, v, r.group(metasvc.CatalogGroup)); err != nil {
 			return kernel.Errorf(kernel.CodeUnavailable, "node", node, "failed to transfer leadership before removal: %v", err)
 		}
 		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "leadership was transferred so that the new leader can remove this node: try again")

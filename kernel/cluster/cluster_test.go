@@ -181,9 +181,10 @@ func (m *member) open() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, {ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}},
-		Drop: func(uint32, uint64, uint64) error { return nil }, // only a node that is being removed loses its replica
-		Open: func(uint32, bool) (*Group, error) { return nil, errors.New("replicas do not move in this test") }})
+	data := Group{ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}
+	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, data},
+		Drop: func(uint32, uint64, uint64) error { return nil }, // the replica stays open even while it is not assigned
+		Open: func(uint32, bool) (*Group, error) { return &data, nil }})
 }
 
 // stop shuts the node down. It is idempotent.

@@ -60,8 +60,8 @@ type handBack struct {
 
 // transferStep returns the step that moves leadership to a more suitable voter, or nil.
 func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
-	if c, m := v.node(v.self), l.mark; c.Draining || c.Leaving {
-		return func(ctx context.Context) error { return n.transferAway(ctx, v, g, &m) }
+	if c := v.node(v.self); c.Draining || c.Leaving {
+		return func(ctx context.Context) error { return n.transferAway(ctx, v, g) }
 	}
 	own := v.infos[v.self]
 	transfer := func(to, reason string) step {
@@ -72,8 +72,9 @@ func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
 		}
 	}
 	better, most, preferred := "", own.Reach, ""
-	for _, id := range v.successors(g.ID, &l.mark) {
+	for _, id := range v.successors(g.ID) {
 		switch i := v.infos[id]; {
+		case slices.Contains(v.replica(v.self, g.ID).Behind, id):
 		case healthOf(i) < healthOf(own): // such a leader blocks or refuses every publish
 			return transfer(id, "because the disk is "+healthOf(own).String())
 		case healthOf(i) > healthOf(own) || time.Since(v.at[id]) > reachTime:
@@ -106,12 +107,13 @@ func (v *view) preferred(group uint32) string {
 }
 
 // successors returns the voters that can take over a group that this node leads, best first:
-// by disk health, then the preferred leader, the assigned replicas, and those that lead fewer
-// groups.
-func (v *view) successors(group uint32, m *mark) []string {
-	list := slices.DeleteFunc(slices.Clone(v.replica(v.self, group).GetVoters()), func(id string) bool {
+// those that keep up, those with healthy disks, the preferred leader, the assigned replicas,
+// and those that lead fewer groups.
+func (v *view) successors(group uint32) []string {
+	own := v.replica(v.self, group)
+	list := slices.DeleteFunc(slices.Clone(own.GetVoters()), func(id string) bool {
 		c := v.node(id)
-		return id == v.self || c == nil || c.Draining || c.Leaving || !v.caughtUp(id, group, m) || v.infos[id].Stopping
+		return id == v.self || c == nil || c.Draining || c.Leaving || !v.caughtUp(id, group, nil) || v.infos[id].Stopping
 	})
 	d, isData := v.state.DataGroup(group)
 	rank := func(id string) []int {
@@ -119,7 +121,7 @@ func (v *view) successors(group uint32, m *mark) []string {
 		for _, g := range v.infos[id].Groups {
 			leads += count(g.Leads)
 		}
-		return []int{int(healthOf(v.infos[id])), count(id != v.preferred(group)), count(isData && !slices.Contains(d.Replicas, id)), leads}
+		return []int{count(slices.Contains(own.Behind, id)), int(healthOf(v.infos[id])), count(id != v.preferred(group)), count(isData && !slices.Contains(d.Replicas, id)), leads}
 	}
 	slices.SortStableFunc(list, func(a, b string) int { return slices.Compare(rank(a), rank(b)) })
 	return list
@@ -128,13 +130,9 @@ func (v *view) successors(group uint32, m *mark) []string {
 var errNoSuccessor = errors.New("no other voter can take over leadership")
 
 // transferAway transfers leadership to the best other voter that accepts it.
-func (n *Node) transferAway(ctx context.Context, v *view, g *Group, m *mark) error {
-	successors := v.successors(g.ID, m)
-	if len(successors) == 0 { // under load no voter may appear caught up; Raft then waits for one or fails
-		successors = v.successors(g.ID, nil)
-	}
+func (n *Node) transferAway(ctx context.Context, v *view, g *Group) error {
 	err := errNoSuccessor
-	for _, to := range successors {
+	for _, to := range v.successors(g.ID) {
 		n.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership")
 		err = g.handOver(ctx, to)
 		if leads, _ := g.Raft.Leader(); err == nil || !leads || ctx.Err() != nil {
@@ -162,7 +160,7 @@ func (n *Node) Resign(ctx context.Context) {
 			continue
 		}
 		transfers.Go(func() {
-			if err := n.transferAway(ctx, v, g, nil); err != nil {
+			if err := n.transferAway(ctx, v, g); err != nil {
 				n.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
 			}
 		})

@@ -216,7 +216,7 @@ func TestTransferPrefersHealthyDisks(t *testing.T) {
 		pair[0].dir.slow.Store(false)
 		pair[1].dir.slow.Store(true)
 		until(t, "the healthy node is the first candidate", func() bool {
-			return slices.Equal(n.view().successors(placedGroup, nil), []string{good, bad})
+			return slices.Equal(n.view().successors(placedGroup), []string{good, bad})
 		})
 	}
 }

@@ -186,7 +186,7 @@ func (n *Node) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *l
 	if g == nil || v.node(v.self) == nil || d != nil && len(d.Replicas) == 0 {
 		return nil // the catalog does not describe this node or group yet
 	}
-	c, m := n.wanted(v, g.ID, d, l).next(g.Raft.Servers()), l.mark
+	c := n.wanted(v, g.ID, d, l).next(g.Raft.Servers())
 	if c.act == nothing {
 		return n.transferStep(v, g, l)
 	}
@@ -195,7 +195,7 @@ func (n *Node) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *l
 		log := n.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
 		switch c.act {
 		case stepDown:
-			return n.transferAway(ctx, v, g, &m)
+			return n.transferAway(ctx, v, g)
 		case remove:
 			log.Msg("removing node from Raft group")
 			return g.Raft.RemoveServer(ctx, c.server.ID)
