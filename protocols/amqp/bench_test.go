@@ -105,6 +105,8 @@ func (m *nullMember) Type() kernel.QueueType { return kernel.Quorum }
 func (m *nullMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 func (m *nullMember) Credit(int) {}
+
+func (m *nullMember) Commit(context.Context, []kernel.Ack) error { return nil }
 func (m *nullMember) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	m.settled += last - first + 1
 }

@@ -369,6 +369,13 @@ func (m *fakeMember) hand() []kernel.Delivery {
 
 func (m *fakeMember) Type() kernel.QueueType { return kernel.Classic }
 
+func (m *fakeMember) Commit(_ context.Context, acks []kernel.Ack) error {
+	for _, a := range acks {
+		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
+	}
+	return nil
+}
+
 func (m *fakeMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 func (m *fakeMember) Credit(n int) {
