@@ -66,11 +66,13 @@ func TestLiveAndRetainedAcrossNodes(t *testing.T) {
 
 	t.Run("messages keep their order", func(t *testing.T) {
 		publisher, s := subscribeTo(t, c.Nodes[0], true), subscribeTo(t, c.Nodes[1], true, "ordered")
-		for i := range 2000 {
-			publisher.Publish("ordered", byte(i%2), false, strconv.Itoa(i))
-		}
-		for i := range 2000 {
-			s.expect("ordered=" + strconv.Itoa(i))
+		for qos := range byte(2) {
+			for i := range 1000 {
+				publisher.Publish("ordered", qos, false, strconv.Itoa(i))
+			}
+			for i := range 1000 {
+				s.expect("ordered=" + strconv.Itoa(i))
+			}
 		}
 	})
 

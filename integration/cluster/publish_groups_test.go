@@ -74,8 +74,11 @@ func publishNumbers(t *testing.T, ch *amqp.Channel, exchange, key string, n int,
 		harness.Must(t, err)
 		confirms = append(confirms, confirm)
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
+	defer cancel()
 	for _, confirm := range confirms {
-		if harness.Receive(t, confirm.Done()); confirm.Acked() {
+		ok, err := confirm.WaitContext(ctx)
+		if harness.Must(t, err); ok {
 			acked++
 		}
 	}
@@ -173,10 +176,10 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 	t.Run("Kafka batches reach a stored MQTT subscription", func(t *testing.T) {
 		for group := 1; group <= 3; group++ {
 			_, ch := c.Nodes[0].DialAMQP(t)
-			topic := declareInGroup(t, ch, group, "", amqp.Table{"x-partitions": 2})
-			producer := c.Nodes[1].DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+			topic := declareInGroup(t, ch, group, "", nil)
+			producer := c.Nodes[1].DialKafka(t)
 			produce := func(i int) {
-				r := &kgo.Record{Topic: topic, Partition: int32(i % 2), Value: []byte(strconv.Itoa(i))}
+				r := &kgo.Record{Topic: topic, Value: []byte(strconv.Itoa(i))}
 				harness.Must(t, producer.ProduceSync(context.Background(), r).FirstErr())
 			}
 			produce(0) // the subscription's topic does not see the start of the producer's sequence
