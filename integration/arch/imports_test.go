@@ -30,20 +30,33 @@ var allowedImports = []struct {
 	{"kernel/route", []string{"kernel", "metasvc/codec", "metasvc/pmap"}},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
 	{"metasvc", []string{"kernel", "metasvc", "storage"}},
-	{"protocols/amqp", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/edge", "protocols/amqp", "protocols/listener"}},
-	{"protocols/mqtt", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/edge", "protocols/mqtt", "protocols/listener"}},
-	{"protocols/kafka", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/edge", "protocols/kafka", "protocols/listener"}},
-	{"protocols/admin", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "protocols/admin", "protocols/listener"}},
+	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
+	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
+	{"protocols/kafka", append([]string{"protocols/kafka"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
+}
+
+// adapterImports are the packages whose types appear in the broker's API.
+var adapterImports = []string{
+	"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/consumergroup", "kernel/datagroup", "kernel/publish", "kernel/rpc",
+	"kernel/session", "kernel/status", "kernel/topology", "kernel/traffic", "kernel/view", "metasvc/catalogpb", "protocols/listener",
+}
+
+// storeUsers are the only kernel packages that may import the message store. They open it or
+// run at the leader of a data group. All others use package datagroup, which works on any node.
+var storeUsers = []string{
+	"kernel/backup", "kernel/datadir", "kernel/node", "kernel/placement",
+	"kernel/consumergroup", "kernel/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 
 // publicKernelOnly lists directories that may import the packages in exact, but not
 // their subpackages.
 var (
 	publicKernelOnly = []string{"metasvc", "protocols"}
-	exact            = map[string]bool{"kernel": true, "kernel/broker": true, "kernel/edge": true, "protocols/listener": true}
+	exact            = map[string]bool{"kernel": true, "kernel/broker": true, "protocols/listener": true}
 )
 
 var forbiddenNames = []string{"common", "util", "utils", "helper", "helpers", "types", "interfaces", "pkg"}
@@ -94,6 +107,9 @@ func under(folder, prefix string) bool {
 }
 
 func allowed(folder, imported string) bool {
+	if under(folder, "kernel") && under(imported, "kernel/placement") {
+		return slices.ContainsFunc(storeUsers, func(user string) bool { return under(folder, user) })
+	}
 	var best []string
 	longest := -1
 	for _, w := range allowedImports {

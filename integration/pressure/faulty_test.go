@@ -12,7 +12,6 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
@@ -43,13 +42,14 @@ func openFaulty(t *testing.T, dir string, flushBytes int64) (n *faulty, end func
 	log := zerolog.New(os.Stderr).Level(zerolog.Disabled)
 	n = &faulty{fault: vfstest.NewFault(vfs.OS()), served: make(chan error, 3)}
 	var err error
-	n.broker, err = broker.Open(broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
-		Limits: broker.Limits{Placement: placement.Limits{FlushBytes: flushBytes}}})
+	n.broker, err = broker.Open(t.Context(), broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
+		Limits: broker.Limits{Store: placement.Limits{FlushBytes: flushBytes}}})
 	harness.Must(t, err)
-	k, err := kafka.NewServer(edge.Of(n.broker), kafka.Config{NodeID: 1, Node: n.broker.NodeID(), ClusterID: "test", Log: log})
+	harness.Must(t, n.broker.WaitReady(t.Context()))
+	k, err := kafka.NewServer(n.broker, kafka.Config{NodeID: 1, Node: n.broker.Node.ID(), ClusterID: "test", Log: log})
 	harness.Must(t, err)
-	n.serve(t, &n.at.AMQP, amqp.NewServer(amqp.Config{Edge: edge.Of(n.broker), Logger: log, Heartbeat: time.Second}))
-	n.serve(t, &n.at.MQTT, mqtt.NewServer(mqtt.Config{Edge: edge.Of(n.broker), Logger: log}))
+	n.serve(t, &n.at.AMQP, amqp.NewServer(amqp.Config{Broker: n.broker, Logger: log, Heartbeat: time.Second}))
+	n.serve(t, &n.at.MQTT, mqtt.NewServer(mqtt.Config{Broker: n.broker, Logger: log}))
 	n.serve(t, &n.at.Kafka, k)
 	return n, func() { n.end(t) }
 }
