@@ -104,7 +104,7 @@ func TestRecoverLog(t *testing.T) {
 	log := files(t, b, "wal/*.wal")
 	flipAt(t, log[0], string(numbered(bad, false)))
 	expectStartRefused(t, b, filepath.Base(log[0]), "corrupt", "trivium recover --check")
-	out := recovers(t, b, filepath.Base(log[0]), "messages and sessions: entries ")
+	out := recovers(t, b, filepath.Base(log[0]), "messages and sessions of data group 1: entries ")
 	if strings.Contains(out, "catalog (") {
 		t.Errorf("the catalog has lost something:\n%s", out)
 	}
@@ -157,7 +157,7 @@ func TestRecoverWithoutLog(t *testing.T) {
 		must(t, os.Remove(name))
 	}
 	expectStartRefused(t, b, "trivium recover --check")
-	recovers(t, b, "there is no write-ahead log", "messages and sessions: everything")
+	recovers(t, b, "there is no write-ahead log", "messages and sessions of data group 1: everything")
 	if n := held(t, b); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
 	}
@@ -186,7 +186,7 @@ func TestRecoverKVState(t *testing.T) {
 		flip(t, name, -1)
 	}
 	expectStartRefused(t, b, "trivium recover --check")
-	recovers(t, b, "messages and sessions: everything")
+	recovers(t, b, "messages and sessions of data group 1: everything")
 	if n := held(t, b); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
 	}
