@@ -231,6 +231,11 @@ func (b *Broker) bootstrap() {
 		if err == nil {
 			err = b.Bootstrap(b.ctx, b.cfg.Admin)
 		}
+		for _, r := range b.Node.Replicas() {
+			if err == nil && r.Store.Raft().Alone() { // no other node serves it while it replays its log
+				err = r.Store.WaitReady(b.ctx)
+			}
+		}
 		if err == nil {
 			close(b.started)
 			return

@@ -229,9 +229,15 @@ func (a *attachment) rejoin() {
 
 // end tells the consumer that it has ended, unless it knows.
 func (m *member) end(reason error) {
-	if _, first := m.finish(reason); first && m.to != nil {
+	if _, first := m.finish(reason); reportsEnd(first, reason) && m.to != nil {
 		m.to.Ended(reason)
 	}
+}
+
+// reportsEnd reports whether a consumer is told that it has ended. One that has stopped is told
+// only of a timeout, because its later acks have no effect.
+func reportsEnd(running bool, reason error) bool {
+	return running || kernel.CodeOf(reason) == kernel.CodeTimeout
 }
 
 // finish keeps the member from joining again. It returns the attachment, which may be nil, and

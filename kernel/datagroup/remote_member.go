@@ -147,7 +147,7 @@ func (m *remoteMember) recalled(*datagrouppb.MemberReply) {
 }
 
 func (m *remoteMember) end(reason error) {
-	if m.close() && m.to != nil {
+	if reportsEnd(m.close(), reason) && m.to != nil {
 		m.to.Ended(reason)
 	}
 }
