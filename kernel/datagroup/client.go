@@ -139,7 +139,7 @@ func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Group)
 
 // Pause holds back new appends and QoS 2 calls for a group that this node leads, on all nodes.
 // When it returns, no Append call is running; the caller then commits what is in flight and
-// transfers the leadership. Call resume afterwards, whether or not the transfer succeeded.
+// transfers the leadership. Call resume if the node still leads afterwards.
 func (c *Client) Pause(ctx context.Context, loc kernel.Location) (resume func()) {
 	g := c.group(loc)
 	g.mu.Lock()

@@ -75,29 +75,17 @@ func (s *server) drain(ctx context.Context) {
 	}
 }
 
-// resumeDelay keeps QoS 2 calls from a leader whose transfer has succeeded, but whose term has
-// not ended yet.
-const resumeDelay = 100 * time.Millisecond
-
 func (s *server) resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pauses--; s.pauses > 0 {
 		return
 	}
-	admit, stop := context.WithCancel(s.link.ctx)
-	s.admit, s.stopAdmit = admit, stop
-	time.AfterFunc(resumeDelay, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if admit.Err() != nil {
-			return
-		}
-		s.link.setPaused(false)
-		for _, c := range s.consumers {
-			c.setPaused(false)
-		}
-	})
+	s.admit, s.stopAdmit = context.WithCancel(s.link.ctx)
+	s.link.setPaused(false)
+	for _, c := range s.consumers {
+		c.setPaused(false)
+	}
 }
 
 // apply appends a while admission lasts. It waits while the leader is short of disk space or

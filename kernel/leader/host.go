@@ -215,7 +215,10 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 	l.store.CommitAcks(ctx)
 	return func() {
 		l.store.PauseDelivery(false)
-		resumeAppends()
+		// After a transfer the term ends a moment later, and appends would fail until then.
+		if leads, _ := l.store.Raft().Leader(); leads {
+			resumeAppends()
+		}
 	}
 }
 

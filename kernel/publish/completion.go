@@ -9,10 +9,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/rpc"
 )
 
-// settleTime is the longest that Settle waits.
-const settleTime = 5 * time.Second
+// settleTime is the longest that Settle waits. It exceeds the time that an append waits for a
+// leader, or for the end of an unreachable process.
+const settleTime = rpc.Timeout + 5*time.Second
 
 // sink wraps a publisher's Completion so that Close can stop the callbacks. It counts
 // outcomes for Settle.

@@ -82,7 +82,7 @@ func (s *Service) HasReaders(t *view.Tenant, topic string) bool {
 
 // Settle waits for the outcomes of all accepted publishes, so that later counts, gets, purges and
 // deletes see them. It is free when none are pending. It returns ctx's error, or CodeUnavailable
-// after 5 seconds.
+// after 35 seconds.
 func (p *Publisher) Settle(ctx context.Context) error { return p.sink.await(ctx, p.sent) }
 
 // Close ends the publisher: after it returns no Completed call comes. Publishes in flight

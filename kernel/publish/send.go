@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -145,10 +146,13 @@ func (p *Publisher) prepare(r *kernel.Record) error {
 	return nil
 }
 
+// checkTime is how long a leader may take to answer checkCapacity.
+const checkTime = 5 * time.Second
+
 // checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it
 // first waits for the earlier publishes, which a remote leader may not have seen yet.
 func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) error {
-	ctx, cancel := context.WithTimeout(p.s.ctx, settleTime)
+	ctx, cancel := context.WithTimeout(p.s.ctx, checkTime)
 	defer cancel()
 	if settle {
 		if err := p.Settle(p.s.ctx); err != nil {
