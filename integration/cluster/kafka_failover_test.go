@@ -285,12 +285,13 @@ func TestKafkaOverCuts(t *testing.T) {
 		}
 		begin := time.Now()
 		for _, n := range k.others(lonely) {
-			harness.Wait(t, recoveryTimeout, "the others write", func() bool {
-				p := k.produceAt(n, "probe", k.probe, 0, record.Record{Value: []byte("x")})
-				return p.ErrorCode == 0
-			})
+			for topic, id := range k.probes {
+				harness.Wait(t, recoveryTimeout, "the others write to "+topic, func() bool {
+					return k.produceAt(n, topic, id, 0, record.Record{Value: []byte("x")}).ErrorCode == 0
+				})
+			}
 		}
-		t.Logf("the others write %v after node %d, serving: %v, was cut off", time.Since(begin).Round(time.Millisecond), lonely.ID, leads)
+		t.Logf("the others write %v after node %d, coordinating: %v, was cut off", time.Since(begin).Round(time.Millisecond), lonely.ID, leads)
 		pause(k.ctx, 5*time.Second)
 		k.c.Net.Heal()
 	})
@@ -299,8 +300,12 @@ func TestKafkaOverCuts(t *testing.T) {
 // runWithFault injects a fault three times while a producer and a consumer group run.
 func (k *kafkaNodes) runWithFault(happens func(*stream)) {
 	k.t.Helper()
-	s := newStream(k, "stream", 6)
-	k.probe = k.topic(k.c.Nodes[0], "probe", 1)
+	k.probes = map[string][16]byte{}
+	for _, n := range k.c.Nodes {
+		topic := fmt.Sprint("probe-", n.ID)
+		k.probes[topic] = k.topic(n, topic, 1)
+	}
+	s := newStream(k, "stream", 6) // in the home group, which has the lowest ID
 	ctx, stop := context.WithCancel(k.ctx)
 	defer stop()
 	reading, end := context.WithCancel(k.ctx)

@@ -25,7 +25,7 @@ type kafkaNodes struct {
 	cl  *kgo.Client
 	adm *kadm.Client
 
-	probe [16]byte // id of a topic of that name, if there is one
+	probes map[string][16]byte // IDs of one topic per data group; set by runWithFault
 }
 
 func startKafkaNodes(t *testing.T, config harness.ClusterConfig) *kafkaNodes {
@@ -104,16 +104,6 @@ func (k *kafkaNodes) waitCoordinator(nodes ...*harness.Node) (coordinator *harne
 		return askKafka[*kmsg.ListGroupsResponse](k, coordinator, kmsg.NewPtrListGroupsRequest()).ErrorCode == 0
 	})
 	return coordinator
-}
-
-// leaderOf returns the leader of a topic as n reports it, or nil.
-func (k *kafkaNodes) leaderOf(n *harness.Node, topic string) *harness.Node {
-	k.t.Helper()
-	resp := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
-	if parts := resp.Topics[0].Partitions; len(parts) > 0 && parts[0].Leader > 0 {
-		return k.c.Nodes[parts[0].Leader-1]
-	}
-	return nil
 }
 
 // coordinator is the node that coordinates a group.
