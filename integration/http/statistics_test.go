@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,11 +50,21 @@ func awaitFields(t *testing.T, u user, path string, want map[string]float64) (o 
 	return o
 }
 
+// scrape returns the per-object metrics of all nodes.
+func scrape(t *testing.T, nodes []harness.Addresses) (page string) {
+	t.Helper()
+	for _, at := range nodes {
+		page += guest(at).must(t, "GET", "/metrics/per-object", "")
+	}
+	return page
+}
+
+// wantLines checks that page has each line once.
 func wantLines(t *testing.T, page string, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
-		if !strings.Contains(page, "\n"+line+"\n") {
-			t.Errorf("the metrics lack %q:\n%s", line, page)
+		if n := strings.Count(page, "\n"+line+"\n"); n != 1 {
+			t.Errorf("the metrics have %q %d times, want once:\n%s", line, n, page)
 		}
 	}
 }
@@ -61,8 +72,8 @@ func wantLines(t *testing.T, page string, lines ...string) {
 func TestStatistics(t *testing.T) {
 	t.Parallel()
 	at := harness.Start(t).Addresses
-	checkQueueStatistics(t, at)
-	checkKafkaGroup(t, at)
+	checkQueueStatistics(t, at, at)
+	checkKafkaGroup(t, at, at)
 }
 
 func TestStatisticsThroughFollower(t *testing.T) {
@@ -72,8 +83,9 @@ func TestStatisticsThroughFollower(t *testing.T) {
 	leader, err := c.Leader(time.Minute)
 	harness.Must(t, err)
 	follower := c.Nodes[leader.ID%3]
-	checkQueueStatistics(t, follower.Addresses)
-	checkKafkaGroup(t, follower.Addresses)
+	nodes := []harness.Addresses{c.Nodes[0].Addresses, c.Nodes[1].Addresses, c.Nodes[2].Addresses}
+	checkQueueStatistics(t, follower.Addresses, nodes...)
+	checkKafkaGroup(t, follower.Addresses, nodes...)
 
 	u, inService := guest(follower.Addresses), "/api/health/checks/is-in-service"
 	u.must(t, "GET", inService, "")
@@ -86,20 +98,24 @@ func TestStatisticsThroughFollower(t *testing.T) {
 
 	// Depth, age and lag come from replicated state, so a new leader reports them too.
 	leader.Kill()
-	var page string
-	harness.Wait(t, time.Minute, "metrics from the new leader", func() (ok bool) {
-		status, body := u.ask(t, "GET", "/metrics/per-object", "")
-		page = body
-		return status == 200
+	nodes = slices.Delete(nodes, leader.ID-1, leader.ID)
+	lines := []string{`rabbitmq_queue_messages{queue="copy",vhost="/"} 10`, `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`}
+	harness.Wait(t, time.Minute, "metrics from the new leaders", func() bool {
+		page := ""
+		for _, at := range nodes {
+			_, body := guest(at).ask(t, "GET", "/metrics/per-object", "")
+			page += body
+		}
+		return !slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(page, "\n"+line+"\n") })
 	})
-	wantLines(t, page, `rabbitmq_queue_messages{queue="copy",vhost="/"} 10`, `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`)
 	if age := number(get[object](t, u, "/api/queues/%2F/copy"), "oldest_message_age_ms"); age < 3_600_000 {
 		t.Errorf("oldest_message_age_ms after a failover: got %v, want over an hour", age)
 	}
 }
 
-// checkQueueStatistics needs a broker without earlier traffic.
-func checkQueueStatistics(t *testing.T, at harness.Addresses) {
+// checkQueueStatistics needs a broker without earlier traffic. It sends its requests to at, and
+// scrapes nodes.
+func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.Addresses) {
 	u := guest(at)
 	_, ch := at.DialAMQP(t)
 	harness.Declare(t, ch, "work", "job.*")
@@ -147,7 +163,7 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses) {
 	if node := get[[]object](t, u, "/api/nodes")[0]; number(node, "fd_used") < 5 || number(node, "fd_total") < number(node, "fd_used") {
 		t.Errorf("node: got fd_used %v of fd_total %v, want plausible counts", node["fd_used"], node["fd_total"])
 	}
-	wantLines(t, u.must(t, "GET", "/metrics/per-object", ""),
+	wantLines(t, scrape(t, nodes),
 		`rabbitmq_queue_messages_ready{queue="work",vhost="/"} 8`, `rabbitmq_queue_messages_unacked{queue="work",vhost="/"} 1`,
 		`rabbitmq_queue_messages{queue="copy",vhost="/"} 10`, `rabbitmq_queue_consumers{queue="work",vhost="/"} 1`,
 		`rabbitmq_exchange_messages_published_total{exchange="amq.topic",vhost="/"} 12`)
@@ -155,7 +171,7 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses) {
 
 // checkKafkaGroup checks that a consumer group's lag is listed, and that the group can be
 // rewound once it has no members.
-func checkKafkaGroup(t *testing.T, at harness.Addresses) {
+func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addresses) {
 	u := guest(at)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Timeout)
 	defer cancel()
@@ -172,7 +188,7 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses) {
 	if len(rows) != 1 || number(rows[0], "messages_ready") != 3 || number(rows[0], "lag") != 3 || number(rows[0], "members") != 1 {
 		t.Errorf("group list: got %v, want one group with 1 member and a lag of 3", rows)
 	}
-	wantLines(t, u.must(t, "GET", "/metrics/per-object", ""), `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 3`)
+	wantLines(t, scrape(t, nodes), `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 3`)
 	const rewind = "/api/groups/%2F/billing/rewind"
 	if status, body := u.ask(t, "POST", rewind, `{"to":"start"}`); status != 400 || !strings.Contains(body, "active members") {
 		t.Errorf("rewind of an active group: got %d %s, want 400", status, body)
