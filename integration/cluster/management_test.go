@@ -59,7 +59,7 @@ func declareInEachGroup(t *testing.T, c *harness.Cluster) (channels []*amqp.Chan
 
 // startWithGroups starts a cluster in which every node leads one data group.
 func startWithGroups(t *testing.T, nodes int) *harness.Cluster {
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: nodes})
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: nodes, Guest: true})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Wait(t, recoveryTimeout, "every node to lead a data group", func() bool {
 		return !slices.ContainsFunc(c.Nodes, func(n *harness.Node) bool { return metric(t, n, "trivium_data_groups_led") != 1 })

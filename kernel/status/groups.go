@@ -122,17 +122,20 @@ func (s *Service) GroupsOfTopic(tenant, name string) []Group {
 	return append(shared, sessions...)
 }
 
-// MeasureGroups sets the Stats of groups, with one call to each leader. detail may be nil.
+// MeasureGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
 func (s *Service) MeasureGroups(ctx context.Context, groups []Group, detail *statuspb.Detail) {
-	askLeaders(groups, func(g *Group) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*Group) {
+	askLeaders(groups, func(g *Group) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*Group) bool {
 		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(groups))}
 		for i, g := range groups {
 			req.Groups[i], g.Stats = &datagrouppb.ShareGroup{Topic: g.Topic.ID[:], Group: []byte(g.Address.Group)}, nil
 		}
-		if resp, err := call(ctx, s, loc, req, s.leaderAt(loc).ShareGroups); err == nil && len(resp.Groups) == len(groups) {
-			for i, g := range groups {
-				g.Stats = resp.Groups[i]
-			}
+		resp, err := call(ctx, s, loc, req, s.leaderAt(loc).ShareGroups)
+		if err != nil || len(resp.Groups) != len(groups) {
+			return false
 		}
+		for i, g := range groups {
+			g.Stats = resp.Groups[i]
+		}
+		return true
 	})
 }

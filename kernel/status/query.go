@@ -19,6 +19,8 @@ const (
 	// retryTimeout limits the wait for a node that did not, and for a group without a leader.
 	// The background poll always waits for queryTimeout, so a slow node does not stay excluded.
 	retryTimeout = 100 * time.Millisecond
+	// maxRows limits the objects in one call, so that a long listing does not look like a failure.
+	maxRows = 1000
 )
 
 // patientKey marks a context whose calls always get queryTimeout.
@@ -52,8 +54,9 @@ func (s *Service) leaderAt(loc kernel.Location) statuspb.LeaderClient {
 	return statuspb.NewLeaderClient(s.cfg.Router.At(loc))
 }
 
-// askLeaders splits rows by location and calls ask for all locations in parallel.
-func askLeaders[T any](rows []T, locate func(*T) kernel.Location, ask func(kernel.Location, []*T)) {
+// askLeaders splits rows by location and calls ask for all locations in parallel, with at most
+// maxRows at a time. It gives up on a location when ask reports false.
+func askLeaders[T any](rows []T, locate func(*T) kernel.Location, ask func(kernel.Location, []*T) bool) {
 	split := map[kernel.Location][]*T{}
 	for i := range rows {
 		loc := locate(&rows[i])
@@ -61,7 +64,13 @@ func askLeaders[T any](rows []T, locate func(*T) kernel.Location, ask func(kerne
 	}
 	var calls sync.WaitGroup
 	for loc, rows := range split {
-		calls.Go(func() { ask(loc, rows) })
+		calls.Go(func() {
+			for chunk := range slices.Chunk(rows, maxRows) {
+				if !ask(loc, chunk) {
+					return
+				}
+			}
+		})
 	}
 	calls.Wait()
 }

@@ -49,18 +49,21 @@ func (s *Service) Topic(tenant string, kind kernel.TopicKind, name string) (Topi
 	return Topic{Topic: t, Groups: state.GroupCount(t.ID)}, true
 }
 
-// MeasureTopics sets the Stats of topics, with one call to each leader.
+// MeasureTopics sets the Stats of topics, asking their leaders in parallel.
 func (s *Service) MeasureTopics(ctx context.Context, topics []Topic) {
-	askLeaders(topics, func(t *Topic) kernel.Location { return t.Location }, func(loc kernel.Location, topics []*Topic) {
+	askLeaders(topics, func(t *Topic) kernel.Location { return t.Location }, func(loc kernel.Location, topics []*Topic) bool {
 		req := &statuspb.TopicsRequest{Ids: make([][]byte, len(topics))}
 		for i, t := range topics {
 			req.Ids[i], t.Stats = t.ID[:], nil
 		}
-		if resp, err := call(ctx, s, loc, req, s.leaderAt(loc).Topics); err == nil && len(resp.Topics) == len(topics) {
-			for i, t := range topics {
-				t.Stats = resp.Topics[i]
-			}
+		resp, err := call(ctx, s, loc, req, s.leaderAt(loc).Topics)
+		if err != nil || len(resp.Topics) != len(topics) {
+			return false
 		}
+		for i, t := range topics {
+			t.Stats = resp.Topics[i]
+		}
+		return true
 	})
 }
 
