@@ -29,7 +29,7 @@ var allowedImports = []struct {
 	{"sharegroup", []string{"sharegroup"}},
 	{"kernel/route", []string{"kernel", "metasvc/codec", "metasvc/pmap"}},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
-	{"metasvc", []string{"kernel", "metasvc", "storage"}},
+	{"metasvc", []string{"kernel", "kernel/kernelpb", "metasvc", "storage"}},
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
 	{"protocols/kafka", append([]string{"protocols/kafka"}, adapterImports...)},

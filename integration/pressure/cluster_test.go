@@ -12,7 +12,6 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/node"
 )
 
 // ask answers a GET of a node.

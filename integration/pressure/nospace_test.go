@@ -83,7 +83,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	unconfirmed(t, held)
 
 	n.fault.Clear()
-	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !n.broker.Alarms().Any() })
+	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !n.broker.Node.Alarms.Load().Any() })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("unexpected blocked notification: %+v", got)
@@ -105,7 +105,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirmation) {
 	t.Helper()
 	const window = 16
-	for end := time.Now().Add(3 * harness.Timeout); !n.broker.Alarms().Any(); {
+	for end := time.Now().Add(3 * harness.Timeout); !n.broker.Node.Alarms.Load().Any(); {
 		if time.Now().After(end) {
 			t.Fatalf("no alarm after %d messages", len(all))
 		}
@@ -118,7 +118,7 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 				case <-all[i].Done():
 					return true
 				default:
-					return n.broker.Alarms().Any()
+					return n.broker.Node.Alarms.Load().Any()
 				}
 			})
 		}
