@@ -94,7 +94,7 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 		return
 	}
 	c := u.ch.c
-	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Err: res.Err})
+	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Client: c.nc.RemoteAddr().String(), Err: res.Err})
 	if !errors.Is(res.Err, kernel.ErrQueueFull) {
 		u.ch.reportAsyncError(res.Err)
 	}
