@@ -79,7 +79,7 @@ func TestLogTopic(t *testing.T) {
 	if err != nil || kt.Partitions != 1 || kt.Retention != kernel.RetainWeek {
 		t.Fatalf("%+v, %v", kt, err)
 	}
-	if same, err := c.AutoCreateTopic(soon(t), "events"); err != nil || same != kt {
+	if same, err := c.AutoCreateTopic(soon(t), "events"); err != nil || same.ID != kt.ID {
 		t.Errorf("%+v, %v", same, err)
 	}
 	_, err = c.CreateTopic(soon(t), topology.TopicSpec{Name: "events", Partitions: 1})
