@@ -16,8 +16,7 @@ func TestDeclarationsTakeEffectOnce(t *testing.T) {
 	requireNemeses(t)
 	a := newNetworkCluster(t, 19)
 	for _, deletes := range []bool{true, false} {
-		leader := a.leader()
-		follower := a.others(leader)[0]
+		leader, follower, _ := a.separateLeaders()
 		o := a.newRetriedOp(deletes, follower, leader)
 		a.c.Net.Set(leader.ID, follower.ID, harness.Link{Cut: true})
 		o.begin()
@@ -35,8 +34,7 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 	requireNemeses(t)
 	a := newNetworkCluster(t, 20)
 	for _, deletes := range []bool{true, false} {
-		leader := a.leader()
-		follower, third := a.others(leader)[0], a.others(leader)[1]
+		leader, follower, third := a.separateLeaders()
 		o := a.newRetriedOp(deletes, follower, third)
 		a.c.Net.Set(leader.ID, follower.ID, harness.Link{Cut: true})
 		o.begin()
@@ -44,7 +42,7 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 		a.c.Net.Both(third.ID, follower.ID, harness.Link{Cut: true})
 		leader.Kill()
 		a.must(leader.Run(), "start node %d again", leader.ID)
-		o.undo() // waits until one of the two serves
+		o.undo() // waits until one of the two leads the catalog
 		select {
 		case err := <-o.done:
 			t.Fatalf("delete=%v: operation completed on a partitioned node: %v", deletes, err)
@@ -57,9 +55,18 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 }
 
 func newNetworkCluster(t *testing.T, seed uint64) *testCluster {
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true}), rng: rand.New(rand.NewPCG(seed, 0))}
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true}), rng: rand.New(rand.NewPCG(seed, 0))}
 	a.waitHealthy()
 	return a
+}
+
+// separateLeaders returns the catalog's leader, a node that leads nothing, and the data group's
+// leader. Cutting the link between the first two then loses only the catalog's responses.
+func (a *testCluster) separateLeaders() (catalog, follower, data *harness.Node) {
+	catalog = a.groupLeader(harness.CatalogGroup)
+	follower, data = a.others(catalog)[0], a.others(catalog)[1]
+	harness.Must(a.t, data.LeadGroup(harness.HomeGroup))
+	return catalog, follower, data
 }
 
 // retriedOp is a declare or delete that a second client undoes.
@@ -88,8 +95,7 @@ func (o *retriedOp) begin() {
 		if o.deletes {
 			_, err = o.mine.ch.QueueDelete(o.queue, false, false, false)
 		} else {
-			// Without a type, the follower would first wait for the leader to name the default.
-			_, err = o.mine.ch.QueueDeclare(o.queue, true, false, false, false, amqp.Table{"x-queue-type": "classic"})
+			_, err = o.mine.ch.QueueDeclare(o.queue, true, false, false, false, nil)
 		}
 		o.done <- err
 	}()

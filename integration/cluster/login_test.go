@@ -46,7 +46,7 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 	return binary.BigEndian.Uint16(answer[2:]), binary.BigEndian.Uint16(answer[4:])
 }
 
-// A login sent to a hung leader is retried on the next leader.
+// The other nodes accept logins while the leader hangs.
 func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -76,7 +76,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	}
 }
 
-// Without a quorum a login fails promptly with a server error.
+// Without a quorum a login fails with a server error once the node's lease has expired.
 func TestLoginWithoutAMajority(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -84,7 +84,12 @@ func TestLoginWithoutAMajority(t *testing.T) {
 	for _, n := range a.without(last) {
 		n.Kill()
 	}
-	if method, code := logIn(t, last); method != connectionClose || code != 541 {
+	var method, code uint16
+	harness.Wait(t, recoveryTimeout, "the lease expires", func() bool {
+		method, code = logIn(t, last)
+		return method != connectionTune
+	})
+	if method != connectionClose || code != 541 {
 		t.Errorf("method %d with %d", method, code)
 	}
 }

@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -22,14 +20,13 @@ const (
 	answerTime = 10 * time.Second
 )
 
-// rpcWorkload runs RPC clients and servers over non-durable queues, which exist only in
-// the leader's memory.
+// rpcWorkload runs RPC clients and servers over exclusive queues, which exist only in
+// the memory of their connection's node.
 type rpcWorkload struct {
 	t       *testing.T
 	c       *harness.Cluster
 	asked   sync.Map     // IDs of requests that reached a server
 	done    atomic.Int64 // calls that were answered
-	terms   int          // expected number of leadership terms
 	direct  bool         // use direct reply-to instead of reply queues
 	stop    context.CancelFunc
 	asking  context.Context
@@ -43,7 +40,7 @@ type rpcWorkload struct {
 // newRPCWorkload starts a cluster.
 func newRPCWorkload(t *testing.T) *rpcWorkload {
 	t.Helper()
-	k := &rpcWorkload{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), terms: 1, over: make(chan struct{})}
+	k := &rpcWorkload{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), over: make(chan struct{})}
 	harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
 	k.asking, k.stop = context.WithCancel(context.Background())
 	t.Cleanup(k.stop)
@@ -57,18 +54,6 @@ func (k *rpcWorkload) recordFailure(format string, args ...any) {
 	k.wrong = append(k.wrong, fmt.Sprintf(format, args...))
 }
 
-// unplanned reports whether there was an unexpected election. A busy machine can cause
-// one, and it loses in-memory messages.
-func (k *rpcWorkload) unplanned() bool {
-	begun := 0
-	for _, n := range k.c.Nodes {
-		log, err := os.ReadFile(n.Logs)
-		harness.Must(k.t, err)
-		begun += bytes.Count(log, []byte("this node is now the leader"))
-	}
-	return begun > k.terms
-}
-
 // verify stops the callers and reports failures.
 func (k *rpcWorkload) verify() {
 	k.t.Helper()
@@ -77,9 +62,6 @@ func (k *rpcWorkload) verify() {
 	close(k.over)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.wrong) > 0 && k.unplanned() {
-		k.t.Skipf("there was an election; %d losses, such as %s", len(k.wrong), k.wrong[0])
-	}
 	for _, w := range k.wrong {
 		k.t.Error(w)
 	}
@@ -189,16 +171,15 @@ func (k *rpcWorkload) start(nodes []*harness.Node) {
 // waitProgress waits until more calls are answered.
 func (k *rpcWorkload) waitProgress() {
 	k.t.Helper()
-	before, begin := k.done.Load(), time.Now()
+	before := k.done.Load()
 	harness.Wait(k.t, recoveryTimeout, "calls are answered", func() bool {
-		return k.done.Load() > before+100 || time.Since(begin) > recoveryTimeout/2 && k.unplanned()
+		return k.done.Load() > before+100
 	})
 }
 
 // lead transfers leadership from last to n.
 func (k *rpcWorkload) lead(n, last *harness.Node) {
 	k.t.Helper()
-	k.terms++
 	harness.Must(k.t, n.Lead())
 	k.waitNextLeader(last)
 }
@@ -214,7 +195,7 @@ func (k *rpcWorkload) waitNextLeader(last *harness.Node) *harness.Node {
 	return next
 }
 
-// RPCs over non-durable queues are all answered during leader transfers.
+// RPCs over exclusive queues are all answered during leader transfers.
 func TestRPCDuringLeaderTransfers(t *testing.T) {
 	k := newRPCWorkload(t)
 	k.start(k.c.Nodes)
@@ -248,7 +229,6 @@ func TestRPCDuringRestarts(t *testing.T) {
 	first := k.c.Nodes[0]
 	k.start(k.c.Nodes[1:])
 	for range leaderTransfers / 2 {
-		k.terms++
 		if code, err := first.Stop(); code != 0 || err != nil {
 			t.Errorf("the node ended with code %d, %v", code, err)
 		}

@@ -50,8 +50,8 @@ func TestTransientExchangesSurviveFailover(t *testing.T) {
 	check(2)
 }
 
-// Non-durable queues keep the declarations, bindings and deletions of all connections
-// across a drain and a crash.
+// Non-durable queues keep their messages and the declarations, bindings and deletions of all
+// connections across a drain and a crash.
 func TestTransientQueuesSurviveFailover(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()
@@ -74,15 +74,15 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 	declare(gone, "remade", true)
 	gone.close()
 
-	check := func() {
+	check := func(published int) {
 		t.Helper()
 		harness.Wait(t, recoveryTimeout, "a confirm", func() bool {
 			confirm, err := stays.ch.PublishWithDeferredConfirm("amq.fanout", "", false, false, amqp.Publishing{})
 			harness.Must(t, err)
 			return confirm.Wait()
 		})
-		for name, want := range map[string]int{"left": 1, "bound": 1, "unbound": 0, "remade": 0} {
-			if q, err := stays.ch.QueueDeclarePassive(name, false, false, false, false, nil); err != nil || q.Messages != want {
+		for name, want := range map[string]int{"left": published, "bound": published, "unbound": 0, "remade": 0} {
+			if q, err := stays.ch.QueueDeclarePassive(name, false, false, false, false, nil); err != nil || q.Messages < want || want == 0 && q.Messages > 0 {
 				t.Fatalf("queue %s has %d messages, want %d: %v", name, q.Messages, want, err)
 			}
 		}
@@ -96,10 +96,10 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 	harness.Must(t, first.Drain())
 	second, err := a.c.NextLeader(first, recoveryTimeout)
 	harness.Must(t, err)
-	check()
+	check(1)
 	harness.Must(t, first.Undrain())
 	second.Kill()
 	_, err = a.c.NextLeader(second, recoveryTimeout)
 	harness.Must(t, err)
-	check()
+	check(2)
 }

@@ -267,7 +267,7 @@ func TestDrain(t *testing.T) {
 	_, err = stubborn.DeclareQueue(context.Background(), topology.QueueSpec{Name: "r"})
 	wantCode(t, err, kernel.CodeUnavailable)
 	_, err = stubborn.Publisher(nil).ToExchange("", "q", &kernel.Record{}, kernel.PublishOptions{}, 1)
-	wantCode(t, err, kernel.CodeUnavailable)
+	wantCode(t, err, kernel.CodePressure) // the node has no lease
 	if in.ended != nil {
 		t.Errorf("Ended after the member had left: %v", in.ended)
 	}
