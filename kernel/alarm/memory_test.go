@@ -68,13 +68,14 @@ func TestAlarmsShort(t *testing.T) {
 // TestAlarmsTellTheFiguresOfNow: what is free goes on changing while the disk is low.
 func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
 	a := NewMonitor(zerolog.Nop())
-	a.SetDisk(true, 100<<20, 200<<20)
+	a.SetDisk(true, true, 100<<20, 200<<20)
 	for free, want := range map[int64]string{0: "0 MiB of", 200 << 20: "200 MiB of disk space free, publishing resumes"} {
 		if got := a.diskReason(free, 200<<20); !strings.HasPrefix(got, want) {
 			t.Error(got)
 		}
 	}
-	a.SetDisk(true, 300<<20, 200<<20)
+	a.SetDisk(false, true, 0, 0)
+	a.SetDisk(true, true, 300<<20, 200<<20)
 	if got := a.diskReason(300<<20, 200<<20); !strings.Contains(got, "write failed") {
 		t.Error(got)
 	}
@@ -85,5 +86,26 @@ func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
 	m.Check(a)
 	if got := memoryReason(a.used.Load(), a.limit.Load()); !strings.HasPrefix(got, "90 MiB") {
 		t.Error(got)
+	}
+}
+
+// TestDiskAlarmBlocksOnlyForLeaders checks that a low disk blocks publishers only while its
+// node leads a data group.
+func TestDiskAlarmBlocksOnlyForLeaders(t *testing.T) {
+	a := NewMonitor(zerolog.Nop())
+	for _, step := range []struct {
+		name   string
+		do     func()
+		blocks bool
+	}{
+		{"low follower", func() { a.SetDisk(true, false, 1, 2) }, false},
+		{"low leader", func() { a.SetDisk(true, true, 1, 2) }, true},
+		{"recovered", func() { a.SetDisk(false, true, 3, 2) }, false},
+		{"another leader is low", func() { a.SetLowLeader("2") }, true},
+		{"it has recovered", func() { a.SetLowLeader("") }, false},
+	} {
+		if step.do(); a.Load().Any() != step.blocks {
+			t.Errorf("%s: blocked = %v, want %v", step.name, !step.blocks, step.blocks)
+		}
 	}
 }

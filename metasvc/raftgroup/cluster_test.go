@@ -189,8 +189,3 @@ func TestOverTCP(t *testing.T) {
 		}
 	}
 }
-
-// DemoteServer makes a voter a learner.
-func (g *Group) DemoteServer(ctx context.Context, id string) error {
-	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.DemoteVoter(raft.ServerID(id), 0, 0) })
-}

@@ -162,6 +162,42 @@ func TestIdleGroup(t *testing.T) {
 	must(t, w.Close())
 }
 
+// A group that fills whole files and then goes idle does not retain the files after them.
+func TestLargeIdleGroup(t *testing.T) {
+	disk, opts := vfstest.NewMem(), Options{FileSize: 16 << 10, TailCacheBytes: 1}
+	w := openTest(t, disk, opts)
+	idle, busy := w.Group(1), w.Group(2)
+	for i := uint64(1); i <= 80; i++ { // three files
+		must(t, idle.StoreLogs(entries(i, i, 500)))
+	}
+	for i := uint64(1); i < 2000; i++ {
+		must(t, busy.StoreLogs(entries(i, i, 500)))
+		if i%50 != 0 {
+			continue
+		}
+		must(t, busy.DeleteRange(1, i-10))
+		if n := w.Stats().Files; n > 3*pinnedFiles {
+			t.Fatalf("%d files at index %d, want at most %d", n, i, 3*pinnedFiles)
+		}
+	}
+	// A dropped group may start again at a lower index.
+	must(t, busy.Drop())
+	must(t, busy.StoreLogs(entries(1, 3, 500)))
+	must(t, w.Close())
+	w = openTest(t, disk, opts)
+	defer w.Close()
+	for group, last := range map[uint32]uint64{1: 80, 2: 3} {
+		if got := bounds(w.Group(group)); got != [2]uint64{1, last} {
+			t.Fatalf("index range of group %d = %v, want [1 %d]", group, got, last)
+		}
+		for i := uint64(1); i <= last; i++ {
+			if data, err := w.Group(group).Data(i); err != nil || !bytes.Equal(data, entries(i, i, 500)[0].Data) {
+				t.Errorf("entry %d of group %d differs from the one written; error: %v", i, group, err)
+			}
+		}
+	}
+}
+
 // After a process crash, recovery can read unsynced frames from the page cache. Open
 // must make them durable before it returns.
 func TestPageCache(t *testing.T) {
