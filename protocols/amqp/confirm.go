@@ -95,7 +95,10 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 	}
 	c := u.ch.c
 	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Client: c.nc.RemoteAddr().String(), Err: res.Err})
-	if !errors.Is(res.Err, kernel.ErrQueueFull) {
+	switch {
+	case kernel.Unserved(res.Err):
+		u.ch.reportAsyncError(exceptionf(wire.ConnectionForced, "the leader failed; messages published without confirms may be lost"))
+	case !errors.Is(res.Err, kernel.ErrQueueFull):
 		u.ch.reportAsyncError(res.Err)
 	}
 }
