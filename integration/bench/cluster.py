@@ -39,7 +39,7 @@ def status(broker):
         text = r.read().decode()
     figures = {}
     for line in text.splitlines():
-        if line.startswith("trivium_cluster_is_leader ") or line.startswith("trivium_raft_voters"):
+        if line.startswith(("trivium_raft_leader", "trivium_raft_voters")):
             figures[line.split()[0]] = float(line.split()[1])
     return figures
 
@@ -52,7 +52,7 @@ def find_leader(brokers):
                 f = status(b)
             except OSError:
                 continue
-            if f.get("trivium_cluster_is_leader") == 1 and all(v == 3 for k, v in f.items() if "voters" in k):
+            if f.get('trivium_raft_leader{group="1"}') == 1 and all(v == 3 for k, v in f.items() if "voters" in k):
                 return b
         time.sleep(0.1)
     sys.exit("no Trivium leader with three voters")

@@ -86,7 +86,7 @@ func askProcesses[Req, Resp any](ctx context.Context, s *Service, req Req, want 
 	var calls sync.WaitGroup
 	s.cfg.View.State().Processes(func(id kernel.ProcessID, node string) {
 		name, loc := s.cfg.Node.NodeName(node), kernel.Location{Process: id}
-		if name == s.name || want != nil && !want(id) {
+		if node == s.cfg.Node.ID() || name == s.name || want != nil && !want(id) {
 			return
 		}
 		calls.Go(func() {

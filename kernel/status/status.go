@@ -142,13 +142,13 @@ func (s *Service) Placement(loc kernel.Location) (leader string, members []strin
 	if id, _, _ := s.cfg.Router.Locate(loc); id != "" {
 		leader = s.cfg.Node.NodeName(id)
 	}
-	if loc.Process != 0 && leader != "" {
-		return leader, []string{leader}
-	}
 	if g, ok := s.cfg.View.State().DataGroup(loc.Group); ok {
 		for _, id := range g.Replicas {
 			members = append(members, s.cfg.Node.NodeName(id))
 		}
+	}
+	if len(members) == 0 && leader != "" { // a process, or the group of a single node
+		members = []string{leader}
 	}
 	slices.Sort(members)
 	return leader, members

@@ -153,8 +153,8 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n1",placement="durable"}', values: 1x30}
-      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n2",placement="durable"}', values: 0x30}
+      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n1",group="1"}', values: 1x30}
+      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n2",group="1"}', values: 0x30}
     alert_rule_test:
       - alertname: TriviumCorruption
         eval_time: 25m
