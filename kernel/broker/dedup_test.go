@@ -54,9 +54,7 @@ func TestDedupPerTarget(t *testing.T) {
 	}
 	q.named("1", "amq.topic", "a.b", "x")
 	q.next++
-	_, err := q.p.WithDedupID(kernel.NewDedupID([]byte("1")), func() (int, error) {
-		return q.p.ToTopic("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")}, q.next)
-	})
+	_, err := q.p.Send("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")}, publish.Options{ID: kernel.NewDedupID([]byte("1"))}, q.next)
 	q.outcome("x", err)
 	declare(t, c, topology.QueueSpec{Name: "late", Durable: true})
 	bind(t, c, "amq.topic", "late", "a.b")
@@ -129,7 +127,7 @@ func TestDedupRetained(t *testing.T) {
 	r := &kernel.Record{Key: []byte("a"), Value: []byte("x")}
 	for i := range uint16(2) {
 		p.next++
-		_, err := p.p.WithDedupID(id, func() (int, error) { return p.p.Retain("a", r, p.next) })
+		_, err := p.p.Send("a", r, publish.Options{Retain: true, ID: id}, p.next)
 		p.outcome("retained", err)
 		p.next++
 		_, err = s.PublishQoS2(p.p, i+1, "a", r, publish.Options{Retain: true, ID: id}, p.done, p.next)

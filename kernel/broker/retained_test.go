@@ -255,3 +255,40 @@ func TestStartWithManyRetained(t *testing.T) {
 		t.Errorf("Count = %d, %v; want %d", got, err, n-1)
 	}
 }
+
+// TestRetainedCursorSurvivesFailover checks that a cursor on another node continues at the next
+// leader of the home group, and still skips what was retained after its first page.
+func TestRetainedCursorSurvivesFailover(t *testing.T) {
+	slow.Skip(t)
+	_, _, peers := threePeers(t)
+	home := connect(t, peers[0].Broker).Tenant().Home()
+	leader := -1
+	until(t, "the home group has a leader", func() bool {
+		leader = slices.IndexFunc(peers, func(p *peer) bool { _, ok := p.host.Leader(home); return ok })
+		return leader >= 0
+	})
+	c := connect(t, peers[(leader+1)%3].Broker)
+	p := publisher(t, c)
+	for _, name := range []string{"a", "b", "d"} {
+		must(t, p.retains(name, "v"))
+	}
+	var got []kernel.Retained
+	cursor := c.b.Retained.Open(c.Tenant(), "#")
+	next := func() (done bool) {
+		page, more, err := cursor.Next(1, 100, nil)
+		if got = append(got, page...); err != nil {
+			wantCode(t, err, kernel.CodeUnavailable)
+		}
+		return !more
+	}
+	until(t, "the first page is read", func() bool { return next() || len(got) > 0 })
+	must(t, p.retains("c", "later"))
+	peers[leader].end(t)
+	until(t, "all pages are read", next)
+	if !slices.EqualFunc(got, []string{"a", "b", "d"}, func(r kernel.Retained, name string) bool { return r.Name == name }) {
+		t.Fatalf("the cursor returned %v, want a, b and d", got)
+	}
+	if _, ok, err := c.b.Retained.Again(c.Tenant(), "a", got[0].Version); !ok {
+		t.Errorf("Again with the first leader's version = %v, %v; want the message", ok, err)
+	}
+}

@@ -227,19 +227,8 @@ func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 	return p.Send(name, r, Options{Retain: true}, token)
 }
 
-// WithDedupID applies id to the message that publish sends through this publisher.
-func (p *Publisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
-	p.opt.ID = id
-	matched, err = publish()
-	p.opt.ID = kernel.DedupID{}
-	return matched, err
-}
-
 // begin sets the options of the current publish. It must precede routing; see live.Barrier.
 func (p *Publisher) begin(opt Options) {
-	if opt.ID == (kernel.DedupID{}) {
-		opt.ID = p.opt.ID
-	}
 	if p.opt, p.joined = opt, false; opt.Retain {
 		p.generation = p.s.cfg.Live.Retains.Begin()
 	}
