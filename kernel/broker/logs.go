@@ -98,10 +98,12 @@ func (c *Conn) offsetsAt(ctx context.Context, t *kernel.Topic, at kernel.Positio
 }
 
 // PartitionUsage returns a partition's start offset and its size in bytes in this node's replica,
-// which may lag the leader. ok is false if the node does not store the partition.
+// which may lag the leader. ok is false if the node has no replica of the topic's data group. A
+// partition that the replica has not created yet is empty.
 func (b *Broker) PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool) {
-	if store, ok := b.Node.Replica(t.Location.Group); ok {
-		return store.PartitionUsage(t.ID, index)
+	store, ok := b.Node.Replica(t.Location.Group)
+	if ok {
+		start, bytes, _ = store.PartitionUsage(t.ID, index)
 	}
-	return 0, 0, false
+	return start, bytes, ok
 }
