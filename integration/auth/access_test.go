@@ -24,7 +24,7 @@ func specOf(name string, password *string) access.UserSpec {
 // Tenant access is enforced in all protocols.
 func TestAccess(t *testing.T) {
 	n := start(t, t.TempDir())
-	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "other"}))
+	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "other"}))
 	n.user(t, "u")
 	n.grant(t, "other", "u", ".*", ".*", ".*")
 	for _, tc := range []struct {
@@ -154,8 +154,8 @@ func TestClientID(t *testing.T) {
 func TestRestart(t *testing.T) {
 	dir := t.TempDir()
 	n := start(t, dir)
-	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "keep", Description: "d", Tags: []string{"t"}}))
-	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
+	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "keep", Description: "d", Tags: []string{"t"}}))
+	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
 	n.user(t, "u")
 	n.user(t, "gone")
 	for _, tenant := range []string{"keep", "drop"} {
@@ -174,7 +174,7 @@ func TestRestart(t *testing.T) {
 		_, err = c.Subscribe(soon(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "a/#", QoS: 1}}})
 		must(t, err)
 		if tenant == "drop" {
-			must(t, n.DropTenant(soon(t), tenant))
+			must(t, n.Topology.DropTenant(soon(t), tenant))
 			within(t, closed, "the end of the connection")
 			within(t, c.goodbye, "DISCONNECT")
 		}
@@ -187,7 +187,7 @@ func TestRestart(t *testing.T) {
 		if _, err := n.User("gone"); kernel.CodeOf(err) != kernel.CodeNotFound {
 			t.Errorf("a dropped user: %v", err)
 		}
-		if tenant, err := n.Tenant("keep"); err != nil || tenant.Description != "d" || len(tenant.Tags) != 1 {
+		if tenant, err := n.Topology.Tenant("keep"); err != nil || tenant.Description != "d" || len(tenant.Tags) != 1 {
 			t.Errorf("tenant = %+v, %v; want its description and tag kept", tenant, err)
 		}
 		n.stop()
@@ -201,7 +201,7 @@ func TestRestart(t *testing.T) {
 		t.Errorf("basic.get = %v, %v; want the stored message", ok, err)
 	}
 	// A tenant of the same name is another one.
-	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
+	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
 	n.grant(t, "drop", "u", ".*", ".*", ".*")
 	if conn, err = n.openAMQP(t, "u", "u", "drop"); err != nil {
 		t.Fatal(err)

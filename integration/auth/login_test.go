@@ -42,7 +42,7 @@ func closed(t *testing.T) *node {
 	settings := broker.DefaultSettings()
 	settings.Anonymous = false
 	n := start(t, t.TempDir(), func(cfg *broker.Config) { cfg.Settings = settings })
-	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "other"}))
+	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: "other"}))
 	n.user(t, "u,=")
 	n.grant(t, "/", "u,=", ".*", ".*", ".*")
 	n.grant(t, "other", "u,=", ".*", ".*", ".*")

@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
@@ -41,9 +40,11 @@ func start(t testing.TB, dir string, change ...func(*broker.Config)) *node {
 	for _, fn := range change {
 		fn(&cfg)
 	}
-	b, err := broker.Open(cfg)
+	b, err := broker.Open(soon(t), cfg)
 	must(t, err)
-	k, err := kafka.NewServer(edge.Of(b), kafka.Config{NodeID: 1, Node: b.NodeID(), ClusterID: b.ClusterID(), Log: log})
+	err = b.WaitReady(soon(t))
+	must(t, err)
+	k, err := kafka.NewServer(b, kafka.Config{NodeID: 1, Node: b.Node.ID(), ClusterID: b.Node.ClusterID(), Log: log})
 	must(t, err)
 	n := &node{Broker: b}
 	var servers []server
@@ -55,8 +56,8 @@ func start(t testing.TB, dir string, change ...func(*broker.Config)) *node {
 		go func() { served <- s.Serve(l) }()
 		return l.Addr().String()
 	}
-	n.AMQP = run(amqp.NewServer(amqp.Config{Edge: edge.Of(b), Logger: log, Version: "test"}))
-	n.MQTT = run(mqtt.NewServer(mqtt.Config{Edge: edge.Of(b), Logger: log}))
+	n.AMQP = run(amqp.NewServer(amqp.Config{Broker: b, Logger: log, Version: "test"}))
+	n.MQTT = run(mqtt.NewServer(mqtt.Config{Broker: b, Logger: log}))
 	n.Kafka = run(k)
 	stopped := false
 	n.stop = func() {

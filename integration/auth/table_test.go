@@ -400,8 +400,10 @@ func fetchRequest(t *testing.T, n *node, topic string, offset int64) *kmsg.Fetch
 // topicID returns a topic's ID regardless of permissions.
 func topicID(t *testing.T, n *node, name string) [16]byte {
 	t.Helper()
-	s, _, err := n.TopicStatus("/", name, kernel.Plain)
-	must(t, err)
+	s, ok := n.View.State().Topic("/", kernel.Plain, name)
+	if !ok {
+		t.Fatalf("topic %s does not exist", name)
+	}
 	return s.ID
 }
 

@@ -14,7 +14,7 @@ import (
 // second makes a tenant in which the user may do everything.
 func (n *node) second(t testing.TB, tenant, user string) {
 	t.Helper()
-	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: tenant}))
+	must(t, n.Topology.PutTenant(soon(t), kernel.Tenant{Name: tenant}))
 	n.grant(t, tenant, user, ".*", ".*", ".*")
 }
 
@@ -127,7 +127,7 @@ func TestTenantDroppedUnderClients(t *testing.T) {
 	k := n.openKafka(t, "doomed:u", "u")
 	must(t, k.ProduceSync(soon(t), &kgo.Record{Topic: "work", Value: []byte("1")}).FirstErr())
 
-	must(t, n.DropTenant(soon(t), "doomed"))
+	must(t, n.Topology.DropTenant(soon(t), "doomed"))
 	if e := within(t, closed, "connection.close"); e == nil || e.Code != amqp.ConnectionForced {
 		t.Errorf("connection.close: %v", e)
 	}
@@ -155,7 +155,7 @@ func TestTenantDroppedUnderClients(t *testing.T) {
 	if m := within(t, again.messages, "a message"); string(m.Payload) != "new" {
 		t.Errorf("%s outlived the tenant", m.Payload)
 	}
-	if list := n.Tenants(); len(list) != 3 {
+	if list := n.Topology.Tenants(); len(list) != 3 {
 		t.Errorf("tenants = %+v, want 3", list)
 	}
 }

@@ -225,13 +225,13 @@ func TestOriginCheckAndAuditThroughFollower(t *testing.T) {
 	g := guest(follower.Addresses)
 	checkCrossOrigin(t, g)
 	g.expect(t, 401, "GET", "definitions", "", "Host", "evil.example")
-	expectLog(t, leader.Output, "audit", "POST /api/definitions", "user=guest", "peer=127.")
+	expectLog(t, follower.Output, "audit", "POST /api/definitions", "user=guest", "peer=127.")
 
 	conn, ch := follower.DialAMQP(t)
 	harness.Declare(t, ch, "orders")
 	_, err = ch.QueuePurge("orders", false)
 	harness.Must(t, err)
-	expectLog(t, leader.Output, "audit", "queue.purge", "peer="+conn.LocalAddr().String())
+	expectLog(t, follower.Output, "audit", "queue.purge", "peer="+conn.LocalAddr().String())
 	harness.Must(t, follower.Drain())
 	expectLog(t, follower.Output, "audit", "/drain", "user=guest")
 }

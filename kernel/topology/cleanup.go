@@ -113,7 +113,7 @@ func (s *Service) clean() (err error) {
 	}
 	scan := c.scan.Swap(false)
 	for _, tenant := range s.view.Tenants() {
-		if err = s.dropTombstones(ctx, tenant); err == nil && scan {
+		if err = s.dropTombstones(ctx, tenant, maxTombstones); err == nil && scan {
 			err = s.dropTopics(ctx, tenant, abandoned)
 		}
 		if err != nil && !tenant.Dropped() {

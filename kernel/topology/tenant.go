@@ -111,6 +111,11 @@ func (s *Service) QueueCount(tenant string) int64 {
 // DropTenant deletes a tenant with its topics, exchanges, policies and permissions. Each node
 // then closes the tenant's connections, and the leaders delete its data. Errors: CodeNotFound.
 func (s *Service) DropTenant(ctx context.Context, name string) error {
+	if t, ok := s.view.Tenant(name); ok { // there may be too many for one command
+		if err := s.dropTombstones(ctx, t, batchSize); err != nil {
+			return err
+		}
+	}
 	err := s.updateTenant(ctx, name, func(tx *controller.Tx, old *kernel.Tenant) error {
 		if old == nil {
 			return NoTenant(name)

@@ -40,8 +40,8 @@ func (s *Service) hasTombstone(state *catalog.State, tenant, queue string) bool 
 	return ok && s.cfg.Now().UnixMilli() < tombstoneExpiry(value)
 }
 
-// dropTombstones removes a tenant's expired and surplus tombstones.
-func (s *Service) dropTombstones(ctx context.Context, tenant *view.Tenant) error {
+// dropTombstones removes a tenant's expired tombstones, and the oldest ones beyond keep.
+func (s *Service) dropTombstones(ctx context.Context, tenant *view.Tenant, keep int) error {
 	type tombstone struct {
 		queue  string
 		expiry int64
@@ -55,7 +55,7 @@ func (s *Service) dropTombstones(ctx context.Context, tenant *view.Tenant) error
 		}
 	})
 	slices.SortFunc(all, func(a, b tombstone) int { return cmp.Compare(a.expiry, b.expiry) })
-	return updateEach(ctx, s, tenant, all[:max(expired, len(all)-maxTombstones)], func(ch *change, t tombstone) {
+	return updateEach(ctx, s, tenant, all[:max(expired, len(all)-keep)], func(ch *change, t tombstone) {
 		ch.rlock(lockTopic, t.queue)
 		if value, _ := ch.state.Value(prefix + t.queue); tombstoneExpiry(value) == t.expiry {
 			ch.add(catalog.PutValue{Key: prefix + t.queue})
