@@ -40,16 +40,6 @@ func (w *Window) Hole(first, last int64) {
 	w.wake() // the record that blocked delivery may be gone
 }
 
-// Purge archives all available records; held ones stay with their holders. It
-// returns how many, and the ticket of the settlement.
-func (w *Window) Purge() (n int64, ticket uint64) {
-	if w.o == nil {
-		return 0, 0
-	}
-	n, w.o.dequeued = w.PurgeBelow(w.o.end), 0
-	return n, w.o.pending.Seq
-}
-
 // PurgeBelow archives the available records below an offset and returns how
 // many. Unlike those of EvictOldest they are never listed as dead, whatever the policy,
 // and the unread ones are one range, however many they are. Held records stay
@@ -58,6 +48,9 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 	o := w.o
 	if o == nil {
 		return 0
+	}
+	if below >= o.end {
+		o.dequeued = 0
 	}
 	n = w.purgeBack(below) + o.removeRanked(below, MaxOffset, w.archiveRange)
 	if below = min(below, o.end); o.next < below {

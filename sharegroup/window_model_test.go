@@ -180,7 +180,7 @@ func (h *history) hole(t *rapid.T) {
 }
 
 func (h *history) purge(t *rapid.T) {
-	got, _ := h.w.Purge()
+	got := h.w.PurgeBelow(MaxOffset)
 	if want := h.m.purge(); got != want {
 		t.Fatalf("purged %d, want %d", got, want)
 	}

@@ -92,6 +92,10 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
 	b.host = leader.NewHost(leader.Config{
 		View: b.View, Discards: discards, Logger: b.log, Now: cfg.Now, Limits: limits,
+		Barrier: func(ctx context.Context) (uint64, error) {
+			res, err := b.Controller.Do(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
+			return res.Revision, err
+		},
 		Hold: func() error { return b.Node.Alarms.PublishError() }, OnFailure: func(err error) { b.Node.Fail(err) },
 	})
 	var err error

@@ -131,6 +131,10 @@ func (f *fixture) start(revision uint64) {
 	f.view.Apply(nil, f.log[revision].after, nil)
 	f.host = NewHost(Config{
 		View: f.view, Discards: f.discards, Logger: zerolog.Nop(), RejoinWait: time.Hour,
+		Barrier: func(context.Context) (uint64, error) {
+			f.apply(catalog.PutValue{Key: "barrier"})
+			return f.revision(), nil
+		},
 		Now: func() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) },
 	})
 	f.mu.Unlock()

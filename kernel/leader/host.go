@@ -25,7 +25,10 @@ import (
 
 // Config configures a Host.
 type Config struct {
-	View     *view.View
+	View *view.View
+	// Barrier commits a catalog command without effect and returns its revision. It is needed only
+	// when a store reflects a revision that the view does not reach.
+	Barrier  func(context.Context) (revision uint64, err error)
 	Discards *kernel.Discards
 	Logger   zerolog.Logger
 	Now      func() time.Time // nil means kernel.Now

@@ -17,11 +17,13 @@ const (
 	verifyChunk = 256
 	// retryWait is the pause after a failed change of the store or the catalog.
 	retryWait = time.Second
+	// catchUpWait is how long a leader waits for a revision before it doubts that the catalog has it.
+	catchUpWait = time.Second
 )
 
 // reconciler tracks the topics whose stored state may differ from the view. Each has a goroutine
 // while it is compared, so that a large topic does not delay the others; their changes share
-// commits. Leader.mu guards all but the channels and generation.
+// commits. Leader.mu guards all but the channels and atomics.
 type reconciler struct {
 	pending map[kernel.TopicID]*comparison
 	running map[kernel.TopicID]*comparison
@@ -35,6 +37,8 @@ type reconciler struct {
 
 	// generation increases whenever a topic may have ceased to match the view.
 	generation atomic.Uint64
+	// barrier is the revision of a Config.Barrier in this term, or 0.
+	barrier atomic.Uint64
 }
 
 // comparison is a request to reconcile one topic.
@@ -45,6 +49,8 @@ type comparison struct {
 	err    error // set before done is closed
 
 	batch   *placement.Batch
+	needs   uint64 // highest revision of the stored state that the batch replaces
+	current bool   // the view has every command that an earlier leader saw and that still exists
 	dropped []placement.GroupID
 	changed []string // share groups whose deletion may have to be scheduled
 }
@@ -203,14 +209,46 @@ func (l *Leader) reconcile(id kernel.TopicID) {
 		l.running[id] = c
 		l.mu.Unlock()
 
-		c.batch = l.store.NewBatch(l.term)
-		l.compareTopic(l.host.cfg.View.State(), id, c)
-		c.err = c.batch.Commit(l.ctx)
+		c.err = l.apply(id, c)
 
 		l.mu.Lock()
 		l.finish(id, c)
 	}
 	delete(l.running, id)
+}
+
+// apply compares a topic and commits the differences. It changes nothing on the basis of a view
+// that is older than what the store reflects.
+func (l *Leader) apply(id kernel.TopicID, c *comparison) error {
+	for {
+		state := l.host.cfg.View.State()
+		c.batch, c.needs, c.dropped, c.changed = l.store.NewBatch(l.term), 0, nil, nil
+		if l.compareTopic(state, id, c); c.needs <= state.Revision() || c.current {
+			return c.batch.Commit(l.ctx)
+		}
+		if err := l.catchUp(c); err != nil {
+			return err
+		}
+	}
+}
+
+// catchUp waits until the view is as new as that of an earlier leader. It never is if the catalog
+// has lost commands in a recovery. A barrier then shows that the view is current.
+func (l *Leader) catchUp(c *comparison) error {
+	ctx, cancel := context.WithTimeout(l.ctx, catchUpWait)
+	defer cancel()
+	if l.barrier.Load() == 0 {
+		if l.awaitRevision(ctx, c.needs) == nil {
+			return nil
+		}
+		revision, err := l.host.cfg.Barrier(l.ctx)
+		if err != nil {
+			return err
+		}
+		l.barrier.Store(revision)
+	}
+	c.current = true
+	return l.awaitRevision(l.ctx, l.barrier.Load())
 }
 
 // finish updates the leader's own state after a comparison. l.mu is held.
@@ -247,14 +285,14 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 	})
 }
 
-// compareTopic adds the changes that make a stored topic match state. An earlier leader may have
-// had a newer view. What it stored is left alone, and compared again when this view catches up.
+// compareTopic adds the changes that make a stored topic match state.
 func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *comparison) {
 	revision := state.Revision()
 	stored, exists := l.store.Topic(id)
 	topic, ok := state.TopicByID(id)
 	if !ok || topic.Location != l.location {
-		if exists && stored.Revision <= revision {
+		if exists {
+			c.needs = stored.Revision
 			c.batch.DropTopic(id, revision)
 			for _, info := range l.store.GroupsOf(id) {
 				c.dropped = append(c.dropped, info.ID)
@@ -264,7 +302,8 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 	}
 	retention := l.host.cfg.View.Retention(topic)
 	if exists && stored.Partitions[0].Retention != retention {
-		c.batch.SetRetention(id, retention, revision)
+		c.needs = stored.Revision
+		c.batch.SetRetention(id, retention, max(revision, stored.Revision))
 	}
 	if len(stored.Partitions) < int(topic.Partitions) {
 		c.batch.CreatePartitions(topic, retention, revision)
@@ -289,10 +328,8 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 // compareGroup is compareTopic for a share group. spec is nil if the catalog does not have it.
 func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string, spec *catalog.Group, c *comparison) {
 	info, exists := l.store.GroupByName(topic.ID, name)
-	if exists && info.Revision > revision {
-		return
-	}
 	if exists && (spec == nil || spec.Created != info.Revision) {
+		c.needs = max(c.needs, info.Revision)
 		c.batch.DropGroup(info.ID, revision)
 		c.dropped, exists = append(c.dropped, info.ID), false
 	}
@@ -305,8 +342,9 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 		c.batch.CreateGroup(placement.GroupSpec{
 			Address: spec.Address, Topic: topic.ID, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start, Limits: limits,
 		}, spec.Created)
-	case info.LimitsRevision <= revision && (info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits)):
-		c.batch.Configure(info, spec.Owner, orNoLimits(limits), revision)
+	case info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits):
+		c.needs = max(c.needs, info.LimitsRevision)
+		c.batch.Configure(info, spec.Owner, orNoLimits(limits), max(revision, info.LimitsRevision))
 	}
 	if !spec.Address.IsPrivate() && (info.Marks != 0 || mayBecomeIdle(topic, spec, limits)) {
 		c.changed = append(c.changed, name)

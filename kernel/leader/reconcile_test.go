@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"testing"
@@ -102,10 +103,11 @@ func TestFailoverToAnyView(t *testing.T) {
 					step.change(f)
 				}
 				q.publish("m")
-				for revision := first; revision <= f.revision(); revision++ {
+				for revision, last := first, f.revision(); revision <= last; revision++ {
 					f.failOver(revision)
-					_, err := f.ops.Sync(soon(t), &datagrouppb.SyncRequest{Revision: revision})
-					must(t, err)
+					ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+					_, _ = f.ops.Sync(ctx, &datagrouppb.SyncRequest{}) // it times out if the view is too old
+					cancel()
 					if info, _ := f.store.GroupByName(q.topic.ID, "other"); step.other > 0 {
 						if spec, _ := f.state().Group(q.topic.ID, "other"); info.Spec.Owner != spec.Owner {
 							t.Fatalf("a view at revision %d set owner to %v", revision, info.Spec.Owner)
@@ -125,6 +127,34 @@ func TestFailoverToAnyView(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestCatalogLosesCommands checks that the store follows a catalog that a recovery has set back,
+// although its revisions are higher.
+func TestCatalogLosesCommands(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	kept, other := f.revision(), q.sibling("other")
+	for range 10 {
+		f.declare(fmt.Sprint("lost", f.revision()), kernel.Queue{})
+	}
+	f.apply(other.put(catalog.Group{}), q.put(catalog.Group{FromStart: true}))
+	q.topic.Retention = kernel.RetainWeek
+	f.apply(catalog.PutTopic{Topic: q.topic})
+	f.sync()
+	q.publish("a")
+
+	f.stop()
+	f.log = f.log[:kept+1]
+	f.start(kept)
+	f.apply(other.put(catalog.Group{}))
+	f.sync()
+	q.wantReady(1)
+	other.wantReady(0)
+	own, _ := f.store.GroupByName(q.topic.ID, "q")
+	if topics := f.store.Topics(); len(topics) != 1 || topics[0].Partitions[0].Retention != kernel.RetainUsed || !own.Spec.Owner {
+		t.Errorf("the store has %+v and %+v, want only q as it was declared", topics, own)
 	}
 }
 

@@ -49,7 +49,7 @@ func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, re
 	if !ok {
 		return info, kernel.Errorf(kernel.CodeNotFound, "group", name, "the share group does not exist")
 	}
-	return info, l.awaitRevision(ctx, info.Revision) // an earlier leader's view may have been newer
+	return info, nil
 }
 
 // lookUpGroup is find for the leader's own state. It does not wait for a deletion in progress.

@@ -1,4 +1,4 @@
-// Package store is the replicated message store. A Group, or data group, is one Raft log
+// Package placement is the replicated message store. A Group, or data group, is one Raft log
 // with its partitions, share groups and KV state.
 //
 // A publish goes from Append through the proposer and the log to the state machine, the
