@@ -389,7 +389,9 @@ func (n *Node) recordInfo(who Identity, info *Info) error {
 		return nil
 	}
 	n.cfg.Leaders.report(info.Raft, info.Groups)
-	n.wakeReconciler()
+	if info.Joining || !n.joinDone() { // other changes can wait for the next tick
+		n.wakeReconciler()
+	}
 	if info.Clock != 0 && n.cfg.OnClock != nil {
 		n.cfg.OnClock(info.Raft, info.Clock)
 	}
@@ -403,7 +405,7 @@ func (n *Node) info() *Info {
 	n.sequence++
 	self := n.Self()
 	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: n.sequence,
-		Listeners: n.cfg.Listeners, Version: n.cfg.Version, Low: n.low(), Slow: n.slow(), Stopping: n.stopping.Load(), Placed: n.placed.Load()}
+		Listeners: n.cfg.Listeners, Version: n.cfg.Version, Low: n.low(), Slow: n.slow(), Joining: !n.joinDone(), Stopping: n.stopping.Load(), Placed: n.placed.Load()}
 	if n.cfg.Clock != nil {
 		info.Clock = n.cfg.Clock()
 	}
@@ -428,7 +430,7 @@ func (n *Node) info() *Info {
 func (n *Node) groupInfo(g *Group) *GroupInfo {
 	term := g.Raft.Term() // read first, so that a leader never claims a later term
 	leads, _ := g.Raft.Leader()
-	servers, committed := g.Raft.Configuration()
+	servers, committed := g.Raft.Configuration() // before the commit index, which then covers it
 	one := &GroupInfo{Group: g.ID, Leads: leads && term == g.Raft.Leadership().Term, Term: term, Last: g.Raft.LastIndex(), Commit: g.Raft.CommitIndex(),
 		Applied: g.Raft.AppliedIndex(), FullyReplicated: g.fullyReplicated(), Floor: g.Raft.Floor(), Committed: committed}
 	for _, s := range servers {

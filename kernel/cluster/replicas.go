@@ -38,7 +38,7 @@ func (n *Node) newPlanner(v *view, leadSince time.Time) *planner {
 			one.state = nodeLeaving
 		case n.lost(c.Raft, leadSince):
 			one.state = nodeLost
-		case !i.GetAttached() || i.Stopping || !isMember(members, c.Raft) || !members.Committed:
+		case !i.GetAttached() || i.Stopping || !isMember(members, c.Raft):
 			one.state = nodeDown // a node that is alone in the catalog bootstraps empty replicas
 		}
 		p.nodes = append(p.nodes, one)
@@ -133,15 +133,14 @@ func (n *Node) releaseReplica(ctx context.Context, g *Group) error {
 // release runs on the leader. It confirms that a node is not a member of the group, and
 // returns an index that covers its removal.
 func (n *Node) release(ctx context.Context, g *Group, raftID string) (*clusterpb.Outcome, error) {
-	status := n.groupInfo(g)
-	index := g.Raft.CommitIndex()
-	if err := g.Raft.VerifyLeader(ctx); err != nil {
+	if err := g.Raft.Barrier(ctx); err != nil { // commits everything that the node may have acknowledged
 		return nil, errLeaderChanged
 	}
-	if isMember(status, raftID) || !status.Committed {
+	status := n.groupInfo(g)
+	if !status.Leads || isMember(status, raftID) || !status.Committed {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of group %d", g.ID)
 	}
-	return &clusterpb.Outcome{Index: index, Term: status.Term}, nil
+	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term}, nil
 }
 
 func (n *Node) openReplica(id uint32, bootstrap bool) error {

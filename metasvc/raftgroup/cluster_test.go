@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/metasvc/transport"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // TestLaggingFollower checks that a follower behind the start of the leader's log
@@ -187,5 +188,46 @@ func TestOverTCP(t *testing.T) {
 		if err := muxes[i].Close(); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// TestRetiredReplicaDoesNotElectStaleMember checks that a replica that returns with an empty
+// log does not help a member to win that lacks committed entries.
+func TestRetiredReplicaDoesNotElectStaleMember(t *testing.T) { synctest.Test(t, testRetiredReplica) }
+
+func testRetiredReplica(t *testing.T) {
+	c := newCluster(t, nodeOptions{})
+	lead := c.leader(t, 0, 1, 2)
+	stale, emptied := (lead+1)%3, (lead+2)%3
+	c.nodes[lead].propose(t, "common", 5, 10)
+	c.waitEqual(t, lead, stale, emptied)
+	c.nodes[stale].close(t)
+	c.nodes[lead].propose(t, "confirmed", 5, 10)
+	term, index := c.nodes[lead].group.Term(), c.nodes[lead].group.CommitIndex()
+	c.nodes[emptied].close(t)
+	c.nodes[lead].close(t)
+
+	disk := vfstest.NewMem()
+	w, err := wal.Open(disk, c.nodes[emptied].id+"/wal", wal.Options{})
+	if err == nil {
+		err = errors.Join(Retire(w.Group(7), term, index), w.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.start(t, emptied, disk)
+	c.start(t, stale, c.nodes[stale].fs)
+	<-time.After(20 * fastTiming.Heartbeat)
+	if _, id := c.nodes[stale].group.Leader(); id != "" || c.nodes[emptied].group.MayVote() {
+		t.Errorf("leader = %q, want none while the emptied replica may not vote", id)
+	}
+	c.start(t, lead, c.nodes[lead].fs)
+	c.nodes[c.leader(t, lead)].propose(t, "after", 1, 10)
+	c.waitEqual(t, lead, stale, emptied)
+	if !c.nodes[emptied].group.MayVote() {
+		t.Error("the replica may not vote after catching up")
+	}
+	for _, n := range c.nodes {
+		n.close(t)
 	}
 }

@@ -240,9 +240,12 @@ func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 	must(t, g.StoreLogs(entries(next, next, 1000))) // the current file still has space
 	w.ahead.Wait()
 	fault.Clear()
+	checked := make(chan struct{})
+	fault.Add(vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal", Before: func(vfstest.Op, string) { <-checked }})
 	if err := w.RetrySpace(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("space check before the retry finished = %v, want ErrNoSpace", err)
 	}
+	close(checked)
 	w.ahead.Wait()
 	must(t, w.RetrySpace())
 	must(t, g.StoreLogs(entries(next+1, next+20, 1000)))

@@ -106,8 +106,9 @@ type Info struct {
 	Reach         int32                  `protobuf:"varint,13,opt,name=reach,proto3" json:"reach,omitempty"`       // number of peers with connectivity in both directions
 	Attached      bool                   `protobuf:"varint,14,opt,name=attached,proto3" json:"attached,omitempty"` // groups and dropped are valid
 	Groups        []*GroupInfo           `protobuf:"bytes,15,rep,name=groups,proto3" json:"groups,omitempty"`
-	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"` // deleted replicas; only group, term and last are set
-	Placed        *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`   // set by the catalog leader
+	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`  // deleted replicas; only group, term and last are set
+	Placed        *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`    // set by the catalog leader
+	Joining       bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"` // waits for its place in the Raft groups
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -259,6 +260,13 @@ func (x *Info) GetPlaced() *Placed {
 		return x.Placed
 	}
 	return nil
+}
+
+func (x *Info) GetJoining() bool {
+	if x != nil {
+		return x.Joining
+	}
+	return false
 }
 
 // GroupInfo is the status of a node's replica of a Raft group.
@@ -1049,7 +1057,7 @@ var File_kernel_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_kernel_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"&kernel/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\xdb\x04\n" +
+	"&kernel/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\xf5\x04\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1068,7 +1076,8 @@ const file_kernel_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\battached\x18\x0e \x01(\bR\battached\x122\n" +
 	"\x06groups\x18\x0f \x03(\v2\x1a.trivium.cluster.GroupInfoR\x06groups\x124\n" +
 	"\adropped\x18\x10 \x03(\v2\x1a.trivium.cluster.GroupInfoR\adropped\x12/\n" +
-	"\x06placed\x18\x11 \x01(\v2\x17.trivium.cluster.PlacedR\x06placed\x1a<\n" +
+	"\x06placed\x18\x11 \x01(\v2\x17.trivium.cluster.PlacedR\x06placed\x12\x18\n" +
+	"\ajoining\x18\x12 \x01(\bR\ajoining\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbc\x02\n" +
