@@ -14,6 +14,8 @@ const (
 	// From queueBytes on Wait delays publishers, and from maxQueueBytes on Append fails.
 	queueBytes    = 8 << 20
 	maxQueueBytes = 128 << 20
+	// maxAppendBytes leaves room for the rest of a batch, which would otherwise break the stream.
+	maxAppendBytes = rpc.MaxMessage - 8*batchBytes
 
 	// maxWait is the longest delay of one Wait call.
 	maxWait = 2 * time.Second
@@ -104,7 +106,9 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	g.calls.RUnlock()
 
 	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now()}
-	e.size = encodeAppend(&e.msg, a)
+	if e.size = encodeAppend(&e.msg, a); e.size > maxAppendBytes {
+		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	q := &g.queue
@@ -181,7 +185,7 @@ func (g *group) send() {
 // nil once the queue is empty.
 func (g *group) sendLocal(s *server) error {
 	admission := s.admission()
-	var a decodedAppend
+	var decoded decodedAppend
 	for {
 		g.mu.Lock()
 		if len(g.queue.entries) == 0 {
@@ -191,10 +195,13 @@ func (g *group) sendLocal(s *server) error {
 		e := g.queue.entries[0]
 		g.mu.Unlock()
 
-		err := s.group.Wait(admission.Done())
+		a, err := decoded.decode(&e.msg, e.targets)
+		if err == nil {
+			err = s.group.Wait(admission.Done())
+		}
 		if err == nil {
 			g.calls.RLock()
-			err = s.apply(admission, a.decode(&e.msg, e.targets), e.done, e.token)
+			err = s.apply(admission, a, e.done, e.token)
 			g.calls.RUnlock()
 		}
 		if notApplied(err) {

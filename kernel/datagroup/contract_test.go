@@ -3,6 +3,7 @@ package datagroup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"testing"
@@ -71,6 +72,7 @@ func (c *testCluster) leadWith(loc kernel.Location, node int, f groupFunc) {
 
 func contractAppendFields(t *testing.T, q *testQueue, node int) {
 	for _, want := range []*Append{
+		{Targets: testTargets, Record: &kernel.Record{Value: make([]byte, 1<<20), Timestamp: kernel.NoTimestamp}},
 		{Targets: testTargets, Batch: []byte("batch"), More: true},
 		{Targets: testTargets, Record: &kernel.Record{Key: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "\xff"}}}},
 		{
@@ -81,7 +83,7 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 		q.depose(group1)
 		q.leadWith(group1, 0, func(got *Append, _ kernel.Completion, _ uint64) error {
 			if !reflect.DeepEqual(got, want) {
-				t.Errorf("the leader got %+v, want %+v", got, want)
+				t.Errorf("the leader got %.200s, want %.200s", fmt.Sprint(got, got.Record), fmt.Sprint(want, want.Record))
 			}
 			return kernel.ErrQueueFull
 		})

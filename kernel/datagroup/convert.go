@@ -3,30 +3,33 @@ package datagroup
 import (
 	"bytes"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// entryOverhead is about how much memory a queued append, a header or an event takes besides
-// its data.
+// entryOverhead is about how much memory a queued append or an event takes besides its data.
 const entryOverhead = 256
+
+var builders = sync.Pool{New: func() any { return new(record.Builder) }}
 
 // encodeAppend copies a, except for its targets, and returns about how much memory the copy takes.
 func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 	msg.Batch, msg.More = bytes.Clone(a.Batch), a.More
 	size = entryOverhead + len(a.Batch)
 	if a.Record != nil {
-		r := kernelpb.NewRecord(a.Record)
-		r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
-		size += len(r.Key) + len(r.Value)
-		for _, h := range r.Headers {
-			h.Value = bytes.Clone(h.Value)
-			size += entryOverhead/2 + len(h.Key) + len(h.Value)
+		b := builders.Get().(*record.Builder)
+		b.Reset()
+		b.Append(a.Record)
+		if msg.Record = b.Bytes(); len(msg.Record) <= kernel.LargeDelivery {
+			msg.Record = bytes.Clone(msg.Record)
+			builders.Put(b)
 		}
-		msg.Record = r
+		size += len(msg.Record)
 	}
 	if k := a.Key; k != (kernel.IdempotencyKey{}) {
 		msg.Key = &datagrouppb.IdempotencyKey{
@@ -45,14 +48,18 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 type decodedAppend struct {
 	append Append
 	record kernel.Record
+	iter   record.Iter
 }
 
 // decode returns an append that aliases msg and is valid until the next call.
-func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) *Append {
+func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Append, error) {
 	a := &d.append
 	*a = Append{Targets: targets, Batch: msg.Batch, More: msg.More}
 	if msg.Record != nil {
-		d.record = msg.Record.Kernel()
+		if err := d.iter.Reset(msg.Record, nil); err != nil || !d.iter.Next() {
+			return nil, kernel.Errorf(kernel.CodeCorrupt, "", "", "failed to decode a forwarded record: %v", d.iter.Err())
+		}
+		d.record = d.iter.View().Record()
 		a.Record = &d.record
 	}
 	if k := msg.Key; k != nil {
@@ -62,7 +69,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) *Appen
 	for _, kv := range msg.Puts {
 		a.Puts = append(a.Puts, KV{Key: kv.Key, Value: kv.Value})
 	}
-	return a
+	return a, nil
 }
 
 func encodeTargets(t *Targets) *datagrouppb.Targets {

@@ -180,7 +180,11 @@ func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
 			a.mu.Lock()
 			a.pending++ // before apply checks ctx, so that the stream cannot end in between
 			a.mu.Unlock()
-			if err := a.server.apply(a.ctx, decoded.decode(msg, slots[msg.Slot]), a, number); err != nil {
+			next, err := decoded.decode(msg, slots[msg.Slot])
+			if err == nil {
+				err = a.server.apply(a.ctx, next, a, number)
+			}
+			if err != nil {
 				a.Completed(number, kernel.Result{Offset: -1, Err: err})
 				a.Flush()
 			}

@@ -183,13 +183,13 @@ type Append struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// slot names a set of targets on this stream; 0 means none. If targets is set, it replaces the
 	// slot's set.
-	Slot          uint32           `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"`
-	Targets       *Targets         `protobuf:"bytes,2,opt,name=targets,proto3" json:"targets,omitempty"`
-	Record        *kernelpb.Record `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
-	Batch         []byte           `protobuf:"bytes,4,opt,name=batch,proto3" json:"batch,omitempty"`
-	Key           *IdempotencyKey  `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
-	Puts          []*AppendPut     `protobuf:"bytes,6,rep,name=puts,proto3" json:"puts,omitempty"`
-	More          bool             `protobuf:"varint,7,opt,name=more,proto3" json:"more,omitempty"`
+	Slot          uint32          `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"`
+	Targets       *Targets        `protobuf:"bytes,2,opt,name=targets,proto3" json:"targets,omitempty"`
+	Record        []byte          `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"` // a RecordBatch with one record, which is cheaper to copy and decode
+	Batch         []byte          `protobuf:"bytes,4,opt,name=batch,proto3" json:"batch,omitempty"`
+	Key           *IdempotencyKey `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	Puts          []*AppendPut    `protobuf:"bytes,6,rep,name=puts,proto3" json:"puts,omitempty"`
+	More          bool            `protobuf:"varint,7,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,7 +238,7 @@ func (x *Append) GetTargets() *Targets {
 	return nil
 }
 
-func (x *Append) GetRecord() *kernelpb.Record {
+func (x *Append) GetRecord() []byte {
 	if x != nil {
 		return x.Record
 	}
@@ -1792,11 +1792,11 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"B\n" +
 	"\vAppendBatch\x123\n" +
-	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\"\x93\x02\n" +
+	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\"\xfb\x01\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
-	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12.\n" +
-	"\x06record\x18\x03 \x01(\v2\x16.trivium.kernel.RecordR\x06record\x12\x14\n" +
+	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +
+	"\x06record\x18\x03 \x01(\fR\x06record\x12\x14\n" +
 	"\x05batch\x18\x04 \x01(\fR\x05batch\x123\n" +
 	"\x03key\x18\x05 \x01(\v2!.trivium.datagroup.IdempotencyKeyR\x03key\x120\n" +
 	"\x04puts\x18\x06 \x03(\v2\x1c.trivium.datagroup.AppendPutR\x04puts\x12\x12\n" +
@@ -1987,52 +1987,50 @@ var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
 	(*MemberReply)(nil),       // 19: trivium.datagroup.MemberReply
 	(*Deliveries)(nil),        // 20: trivium.datagroup.Deliveries
 	(*QoS2Outcome)(nil),       // 21: trivium.datagroup.QoS2Outcome
-	(*kernelpb.Record)(nil),   // 22: trivium.kernel.Record
-	(*kernelpb.Error)(nil),    // 23: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),    // 24: trivium.kernel.Empty
-	(*kernelpb.Position)(nil), // 25: trivium.kernel.Position
+	(*kernelpb.Error)(nil),    // 22: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),    // 23: trivium.kernel.Empty
+	(*kernelpb.Position)(nil), // 24: trivium.kernel.Position
 }
 var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
 	3,  // 0: trivium.datagroup.AppendBatch.appends:type_name -> trivium.datagroup.Append
 	4,  // 1: trivium.datagroup.Append.targets:type_name -> trivium.datagroup.Targets
-	22, // 2: trivium.datagroup.Append.record:type_name -> trivium.kernel.Record
-	5,  // 3: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
-	6,  // 4: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
-	8,  // 5: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
-	23, // 6: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
-	10, // 7: trivium.datagroup.MemberRequests.requests:type_name -> trivium.datagroup.MemberRequest
-	11, // 8: trivium.datagroup.MemberRequest.acks:type_name -> trivium.datagroup.MemberAck
-	13, // 9: trivium.datagroup.MemberRequest.qos2:type_name -> trivium.datagroup.QoS2Call
-	15, // 10: trivium.datagroup.MemberRequest.join:type_name -> trivium.datagroup.MemberJoin
-	12, // 11: trivium.datagroup.MemberRequest.commit:type_name -> trivium.datagroup.MemberAcks
-	14, // 12: trivium.datagroup.MemberRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
-	14, // 13: trivium.datagroup.MemberRequest.read:type_name -> trivium.datagroup.RecordIDs
-	0,  // 14: trivium.datagroup.MemberRequest.action:type_name -> trivium.datagroup.MemberAction
-	24, // 15: trivium.datagroup.MemberRequest.recall:type_name -> trivium.kernel.Empty
-	11, // 16: trivium.datagroup.MemberAcks.acks:type_name -> trivium.datagroup.MemberAck
-	1,  // 17: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	14, // 18: trivium.datagroup.MemberJoin.held:type_name -> trivium.datagroup.RecordIDs
-	16, // 19: trivium.datagroup.MemberJoin.replay:type_name -> trivium.datagroup.MemberReplay
-	25, // 20: trivium.datagroup.MemberReplay.from:type_name -> trivium.kernel.Position
-	18, // 21: trivium.datagroup.MemberEvents.events:type_name -> trivium.datagroup.MemberEvent
-	19, // 22: trivium.datagroup.MemberEvent.reply:type_name -> trivium.datagroup.MemberReply
-	20, // 23: trivium.datagroup.MemberEvent.deliveries:type_name -> trivium.datagroup.Deliveries
-	23, // 24: trivium.datagroup.MemberEvent.ended:type_name -> trivium.kernel.Error
-	21, // 25: trivium.datagroup.MemberEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
-	23, // 26: trivium.datagroup.MemberReply.error:type_name -> trivium.kernel.Error
-	20, // 27: trivium.datagroup.MemberReply.deliveries:type_name -> trivium.datagroup.Deliveries
-	14, // 28: trivium.datagroup.MemberReply.lost:type_name -> trivium.datagroup.RecordIDs
-	1,  // 29: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	23, // 30: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
-	2,  // 31: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
-	9,  // 32: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.MemberRequests
-	7,  // 33: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
-	17, // 34: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.MemberEvents
-	33, // [33:35] is the sub-list for method output_type
-	31, // [31:33] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	5,  // 2: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
+	6,  // 3: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
+	8,  // 4: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
+	22, // 5: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
+	10, // 6: trivium.datagroup.MemberRequests.requests:type_name -> trivium.datagroup.MemberRequest
+	11, // 7: trivium.datagroup.MemberRequest.acks:type_name -> trivium.datagroup.MemberAck
+	13, // 8: trivium.datagroup.MemberRequest.qos2:type_name -> trivium.datagroup.QoS2Call
+	15, // 9: trivium.datagroup.MemberRequest.join:type_name -> trivium.datagroup.MemberJoin
+	12, // 10: trivium.datagroup.MemberRequest.commit:type_name -> trivium.datagroup.MemberAcks
+	14, // 11: trivium.datagroup.MemberRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
+	14, // 12: trivium.datagroup.MemberRequest.read:type_name -> trivium.datagroup.RecordIDs
+	0,  // 13: trivium.datagroup.MemberRequest.action:type_name -> trivium.datagroup.MemberAction
+	23, // 14: trivium.datagroup.MemberRequest.recall:type_name -> trivium.kernel.Empty
+	11, // 15: trivium.datagroup.MemberAcks.acks:type_name -> trivium.datagroup.MemberAck
+	1,  // 16: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	14, // 17: trivium.datagroup.MemberJoin.held:type_name -> trivium.datagroup.RecordIDs
+	16, // 18: trivium.datagroup.MemberJoin.replay:type_name -> trivium.datagroup.MemberReplay
+	24, // 19: trivium.datagroup.MemberReplay.from:type_name -> trivium.kernel.Position
+	18, // 20: trivium.datagroup.MemberEvents.events:type_name -> trivium.datagroup.MemberEvent
+	19, // 21: trivium.datagroup.MemberEvent.reply:type_name -> trivium.datagroup.MemberReply
+	20, // 22: trivium.datagroup.MemberEvent.deliveries:type_name -> trivium.datagroup.Deliveries
+	22, // 23: trivium.datagroup.MemberEvent.ended:type_name -> trivium.kernel.Error
+	21, // 24: trivium.datagroup.MemberEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
+	22, // 25: trivium.datagroup.MemberReply.error:type_name -> trivium.kernel.Error
+	20, // 26: trivium.datagroup.MemberReply.deliveries:type_name -> trivium.datagroup.Deliveries
+	14, // 27: trivium.datagroup.MemberReply.lost:type_name -> trivium.datagroup.RecordIDs
+	1,  // 28: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
+	22, // 29: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
+	2,  // 30: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
+	9,  // 31: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.MemberRequests
+	7,  // 32: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
+	17, // 33: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.MemberEvents
+	32, // [32:34] is the sub-list for method output_type
+	30, // [30:32] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_datagrouppb_stream_proto_init() }
