@@ -132,6 +132,17 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		t.Errorf("closing node 2's connection through node 1: got %v, want the operator's reason", reason)
 	}
 
+	harness.WaitToken(t, first.DialMQTT(t, "device").Subscribe("commands/#", 1, nil))
+	for _, n := range c.Nodes {
+		got := listed[[]struct {
+			Subscriptions int
+			Connection    string `json:"connection_name"`
+		}](t, n, "/api/mqtt/sessions")
+		if len(got) != 1 || got[0].Subscriptions != 1 || !strings.HasSuffix(got[0].Connection, first.MQTT) {
+			t.Errorf("MQTT sessions on node %d: got %+v, want one with 1 subscription, connected to node 1", n.ID, got)
+		}
+	}
+
 	last.Kill()
 	queues = listed[[]listedQueue](t, first, "/api/queues")
 	if q := queues[len(queues)-1]; q.Name != "private" || q.State != "down" || q.Leader != "" || q.Messages != nil {

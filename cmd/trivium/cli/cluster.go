@@ -204,8 +204,8 @@ func (a *app) clusterRebalance() *cobra.Command {
 		}
 		return a.report(start, map[string]any{"leaders": leaders}, "leaders by group: %s", strings.Join(text, " "))
 	})
-	cmd.Long = "Spread the leaders of the data groups over the nodes that are not drained. This undoes\n" +
-		"`trivium cluster move`."
+	cmd.Long = "Spread the leaders of the data groups over the nodes that are not drained. Leaders\n" +
+		"chosen with `trivium cluster move` may change."
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the queried node knows a leader for every Raft group")
 	return cmd
 }

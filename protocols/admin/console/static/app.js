@@ -109,7 +109,7 @@ function Shell({ user }) {
   const page = Object.values(sections).flat().find((p) => p.segment === segment);
   const [names, selected, dark] = [vhosts.use(), selectedVhost.use(), theme.use() === "dark"];
   const { data, error } = usePolling(loadVhosts, [], 30000);
-  const ready = data || error || page?.list === Cluster; // the cluster page works without a leader
+  const ready = data || error || page?.list === Cluster; // the cluster page works without a quorum
 
   const main = useRef();
   useEffect(() => {

@@ -45,6 +45,7 @@ function deleteRoute(r) {
 }
 
 function State({ route: r }) {
+  if (r.state === "down") return html`<${Badge} tone="bad">Down<//>`;
   if (r.state === "blocked") return html`<${Badge} tone="bad">Blocked<//> <${Muted}>${r.reason}<//>`;
   return html`<${Badge} tone="good">Running<//> ${r.last_rejection && html`<${Muted}>Last rejected: ${r.last_rejection}<//>`}`;
 }
