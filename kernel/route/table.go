@@ -88,9 +88,6 @@ func (t *Table) TopicByID(id kernel.TopicID) (*Topic, bool) { return t.ids.Get(s
 // Topics calls fn for the plain topics by name.
 func (t *Table) Topics(fn func(*Topic)) { t.topics.Each(fn) }
 
-// AllTopics calls fn for the topics of all kinds by UUID.
-func (t *Table) AllTopics(fn func(*Topic)) { t.ids.Each(fn) }
-
 // Len returns how many topics of all kinds there are.
 func (t *Table) Len() int { return t.ids.Len() }
 

@@ -81,9 +81,6 @@ func (c *Client) Info() *kernel.ConnectionInfo { return &c.info }
 // Tenant returns the client's tenant.
 func (c *Client) Tenant() *view.Tenant { return c.tenant }
 
-// Operator reports whether the client skips permission checks.
-func (c *Client) Operator() bool { return c.operator }
-
 // Counters returns the counters shared by the protocol's connections.
 func (c *Client) Counters() *traffic.Counters { return c.counters }
 

@@ -58,8 +58,8 @@ type Limits struct {
 	Routes int
 }
 
-// WithDefaults returns l with the defaults filled in.
-func (l Limits) WithDefaults() Limits {
+// withDefaults returns l with the defaults filled in.
+func (l Limits) withDefaults() Limits {
 	or := func(v, d int) int { return cmp.Or(max(v, 0), d) }
 	return Limits{
 		Topics: or(l.Topics, 200_000), Exchanges: or(l.Exchanges, 100_000), Bindings: or(l.Bindings, 1_000_000),
@@ -86,7 +86,7 @@ type Service struct {
 
 // New returns a service and registers it as the host's OnIdle hook.
 func New(cfg Config) *Service {
-	cfg.Limits = cfg.Limits.WithDefaults()
+	cfg.Limits = cfg.Limits.withDefaults()
 	s := &Service{cfg: cfg, view: cfg.View, log: cfg.Logger}
 	s.limitLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -103,16 +103,13 @@ func (s *Service) Close() {
 	s.background.Wait()
 }
 
-// Limits returns the limits in effect.
-func (s *Service) Limits() Limits { return s.cfg.Limits }
-
 // markPrefix begins the catalog keys of marks.
 const markPrefix = "mark/"
 
 // Mark returns the value stored with SetMark, or nil.
-func (s *Service) Mark(name string) ([]byte, error) {
+func (s *Service) Mark(name string) []byte {
 	value, _ := s.view.State().Value(markPrefix + name)
-	return value, nil
+	return value
 }
 
 // SetMark stores a small replicated value, with which a node records that it has done a piece

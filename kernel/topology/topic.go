@@ -241,14 +241,6 @@ func (c *Client) TopicByID(id kernel.TopicID) (*kernel.Topic, bool) {
 	return shown(t, ok)
 }
 
-// FindTopic is Topic, or CodeNotFound.
-func (c *Client) FindTopic(name string) (*kernel.Topic, error) {
-	if t, ok := c.Topic(name); ok {
-		return t, nil
-	}
-	return nil, NoTopic(name)
-}
-
 // FindTopicByID is TopicByID, or CodeNotFound.
 func (c *Client) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 	if t, ok := c.TopicByID(id); ok {

@@ -28,7 +28,10 @@ func dump(v *View) string {
 	for _, t := range v.Tenants() {
 		table := t.Table()
 		fmt.Fprintln(&b, t.Name(), t.Home(), t.Created(), table.Len(), table.Queues(), table.Provisional(), table.Bindings())
-		table.AllTopics(func(rt *route.Topic) { fmt.Fprintf(&b, "%p %d %v\n", rt.Topic, rt.Created, rt.Subscribed) })
+		v.State().TopicsOf(t.Name(), func(topic *kernel.Topic) {
+			rt, _ := table.TopicByID(topic.ID)
+			fmt.Fprintf(&b, "%p %d %v\n", rt.Topic, rt.Created, rt.Subscribed)
+		})
 		table.AllBindings(func(bd kernel.Binding) { fmt.Fprintln(&b, bd) })
 		table.Exchanges(func(x kernel.Exchange) {
 			var m route.Match

@@ -26,8 +26,8 @@ func (n *process) loadDefinitions() error {
 		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
 	sum := sha256.Sum256(file)
-	if last, err := n.broker.Topology.Mark(definitionsMark); err != nil || bytes.Equal(last, sum[:]) && !n.broker.Node.Alone() {
-		return err
+	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
+		return nil
 	}
 	skipped, err := n.http.LoadDefinitions(n.ctx, n.broker, file, c.SkipUnsupported)
 	if errors.Is(err, admin.ErrDefinitions) {
