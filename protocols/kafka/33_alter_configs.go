@@ -15,7 +15,7 @@ import (
 // v2: flexible
 //
 // The request replaces all configs of a resource: those that it omits return to their
-// defaults. Clients send it to any broker, so a follower forwards it. Each resource is
+// defaults. Clients send it to any broker, and every node serves it. Each resource is
 // changed completely or not at all, and persisted before the response.
 
 func (c *conn) handleAlterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfigsResponse) {
