@@ -49,7 +49,7 @@ const (
 	tagRaw
 )
 
-// AppendArguments appends declaration arguments. Values of a type that
+// AppendArguments appends declaration arguments for use as a key. Values of a type that
 // kernel.Argument does not allow are written as nil.
 func AppendArguments(b []byte, args []kernel.Argument) []byte {
 	b = AppendUint(b, uint64(len(args)))
@@ -166,44 +166,5 @@ func (r *Reader) Flags(to ...*bool) {
 	v := r.Byte()
 	for i, p := range to {
 		*p = v&(1<<i) != 0
-	}
-}
-
-// Arguments reads declaration arguments; none is nil.
-func (r *Reader) Arguments() []kernel.Argument {
-	n := r.Count()
-	var args []kernel.Argument
-	for range n {
-		if r.err != nil {
-			return nil
-		}
-		args = append(args, kernel.Argument{Name: r.String(), Value: r.value()})
-	}
-	return args
-}
-
-func (r *Reader) value() any {
-	switch tag := r.Byte(); tag {
-	case tagNil:
-		return nil
-	case tagFalse, tagTrue:
-		return tag == tagTrue
-	case tagInt:
-		return r.Int()
-	case tagFloat:
-		b := r.Bytes(8)
-		if b == nil {
-			return nil
-		}
-		return math.Float64frombits(binary.LittleEndian.Uint64(b))
-	case tagString:
-		return r.String()
-	case tagBytes:
-		return []byte(r.String())
-	case tagRaw:
-		return kernel.Raw(r.String())
-	default:
-		r.fail("unknown argument type")
-		return nil
 	}
 }
