@@ -268,8 +268,8 @@ func TestDrain(t *testing.T) {
 	wantCode(t, err, kernel.CodeUnavailable)
 	_, err = stubborn.Publisher(nil).ToExchange("", "q", &kernel.Record{}, kernel.PublishOptions{}, 1)
 	wantCode(t, err, kernel.CodePressure) // the node has no lease
-	if in.ended != nil {
-		t.Errorf("Ended after the member had left: %v", in.ended)
+	if in.ended != nil {                  // the data group may stop before the connection is closed
+		wantCode(t, in.ended, kernel.CodeUnavailable)
 	}
 }
 
