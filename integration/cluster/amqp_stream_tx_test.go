@@ -12,7 +12,7 @@ import (
 // Streams and transactions work through a follower. After the leader is killed, stream
 // consumers continue without a gap or a duplicate, and committed acks stay in effect.
 func TestStreamsAndTransactionsSurviveFailover(t *testing.T) {
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
 	leader := a.leader()
 	conn, err := amqp.Dial("amqp://" + harness.ClusterUser + ":" + harness.ClusterPassword + "@" + a.follower().AMQP + "/")
 	harness.Must(t, err)

@@ -13,7 +13,7 @@ import (
 // work through every node.
 func TestSchedulingSurvivesFailover(t *testing.T) {
 	slow.Skip(t)
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
 	leader := a.leader()
 	followers := a.without(leader)
 	consume := func(n *harness.Node, arguments amqp.Table) (*amqp.Channel, <-chan amqp.Delivery) {

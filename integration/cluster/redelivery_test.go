@@ -54,7 +54,7 @@ func TestStaleHolderSettlesNothing(t *testing.T) {
 			func(*testCluster, *harness.Node) {},
 		},
 	} {
-		stale(t, harness.ClusterConfig{Nodes: 3}, p)
+		stale(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}, p)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestStaleHolderSettlesNothing(t *testing.T) {
 func TestStaleHolderCutOff(t *testing.T) {
 	requireNemeses(t)
 	for _, p := range []isolation{cut("the leader is cut off", (*testCluster).leader), cut("a follower is cut off", (*testCluster).follower)} {
-		stale(t, harness.ClusterConfig{Nodes: 3, Network: true}, p)
+		stale(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Network: true}, p)
 	}
 }
 
@@ -117,6 +117,11 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	}
 	held := []amqp.Delivery{harness.Receive(a.t, theirs), harness.Receive(a.t, theirs)}
 	took := time.Since(begin)
+	// A transfer back to the returning node would cancel the exclusive consumer.
+	harness.Wait(a.t, recoveryTimeout, "the leader is pinned", func() bool {
+		leader := a.leader()
+		return leader != n && leader.LeadGroup(harness.HomeGroup) == nil
+	})
 	harness.Must(a.t, old[0].Ack(false))
 	p.join(a, n)
 	a.waitHealthy()
@@ -195,7 +200,7 @@ func (a *testCluster) expectRedelivery(mine, theirs <-chan amqp.Delivery) {
 // The leader commits batched acks before a planned transfer, so acked messages are not
 // redelivered.
 func TestSettledBeforeAPlannedChange(t *testing.T) {
-	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(17, 0))}
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}), rng: rand.New(rand.NewPCG(17, 0))}
 	a.waitHealthy()
 	move := func(n *harness.Node) { a.lead(a.others(n)[0]) }
 	stop := func(n *harness.Node) {
@@ -246,7 +251,7 @@ func (a *testCluster) settlesAll(n *harness.Node, queue string) {
 // Messages in flight on an unresponsive node are redelivered after ten seconds.
 func TestRedeliveryFromUnresponsiveNode(t *testing.T) {
 	requireNemeses(t)
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
 	leader, silent := a.leader(), a.follower()
 	consume := func(n *harness.Node) (*amqp.Channel, <-chan amqp.Delivery) {
 		c, err := dialAMQP(n)
