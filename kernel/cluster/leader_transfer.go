@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/trivium-mq/trivium/metasvc"
 )
 
 const (
@@ -60,10 +62,16 @@ type handBack struct {
 
 // transferStep returns the step that moves leadership to a more suitable voter, or nil.
 func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
+	own := v.infos[v.self]
+	// A node that cannot reach the catalog leader loses its lease, and the groups that it leads
+	// miss all changes. For the catalog, connectivity therefore outranks a drain.
+	isCatalog := g.ID == metasvc.CatalogGroup
 	if c := v.node(v.self); c.Draining || c.Leaving {
+		if isCatalog && !c.Leaving && !slices.ContainsFunc(v.successors(g.ID), func(id string) bool { return v.infos[id].Reach >= own.Reach }) {
+			return nil
+		}
 		return func(ctx context.Context) error { return n.transferAway(ctx, v, g) }
 	}
-	own := v.infos[v.self]
 	transfer := func(to, reason string) step {
 		l.better, l.preferred = transferCandidate{}, transferCandidate{} // each attempt pauses clients
 		return func(ctx context.Context) error {
@@ -82,6 +90,11 @@ func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
 			preferred = id
 		case i.Reach > most:
 			better, most = id, i.Reach
+		}
+	}
+	for _, id := range v.replica(v.self, g.ID).Voters {
+		if c := v.node(id); isCatalog && c != nil && c.Draining && v.caughtUp(id, g.ID, nil) && v.infos[id].Reach > most {
+			better, most = id, v.infos[id].Reach
 		}
 	}
 	wait, boot := handBackTime, v.infos[preferred].GetBoot()
@@ -107,8 +120,8 @@ func (v *view) preferred(group uint32) string {
 }
 
 // successors returns the voters that can take over a group that this node leads, best first:
-// those that keep up, those with healthy disks, the preferred leader, the assigned replicas,
-// and those that lead fewer groups.
+// those that keep up, those with healthy disks, those that reach more members, the preferred
+// leader, the assigned replicas, and those that lead fewer groups.
 func (v *view) successors(group uint32) []string {
 	own := v.replica(v.self, group)
 	list := slices.DeleteFunc(slices.Clone(own.GetVoters()), func(id string) bool {
@@ -121,7 +134,8 @@ func (v *view) successors(group uint32) []string {
 		for _, g := range v.infos[id].Groups {
 			leads += count(g.Leads)
 		}
-		return []int{count(slices.Contains(own.Behind, id)), int(healthOf(v.infos[id])), count(id != v.preferred(group)), count(isData && !slices.Contains(d.Replicas, id)), leads}
+		return []int{count(slices.Contains(own.Behind, id)), int(healthOf(v.infos[id])), -int(v.infos[id].Reach),
+			count(id != v.preferred(group)), count(isData && !slices.Contains(d.Replicas, id)), leads}
 	}
 	slices.SortStableFunc(list, func(a, b string) int { return slices.Compare(rank(a), rank(b)) })
 	return list
