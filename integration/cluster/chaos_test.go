@@ -60,13 +60,15 @@ func TestChaos(t *testing.T) {
 	if err != nil {
 		t.Skip("make chaos runs this")
 	}
-	begin, s := time.Now(), seed(t)
+	s, left := seed(t), time.Duration(minutes*float64(time.Minute))
 	all := slices.Concat(processFaults, networkFaults, diskFaults, longFaults, corruptionFaults)
-	for round := uint64(0); time.Since(begin) < time.Duration(minutes*float64(time.Minute)); round++ {
+	for round := uint64(0); left > 0; round++ {
+		length := min(left, 5*time.Minute)
+		left -= length
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TRIVIUM_SEED=%d", s+round)
 			a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
-			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(5*time.Minute)
+			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
 			for time.Now().Before(end) && !t.Failed() {
 				a.inject(all[rng.IntN(len(all))])
 			}

@@ -29,6 +29,7 @@ type testCluster struct {
 	c   *harness.Cluster
 	l   *load
 	rng *rand.Rand
+	aim uint32 // the group whose leader the current nemesis targets
 }
 
 // newIdleCluster starts a cluster without clients and waits until it is healthy.
@@ -68,12 +69,13 @@ func (a *testCluster) inject(n nemesis) {
 		return
 	}
 	begin, before := time.Now(), a.l.work.Counts()
+	a.aim = uint32(a.rng.IntN(a.l.groups + 1))
 	n.run(a)
 	broken := time.Since(begin)
 	a.waitHealthy()
 	a.l.waitProgress(recoveryTimeout)
 	after := a.l.work.Counts()
-	a.t.Logf("%-24s %6.1f s, healed after %4.1f s; %d confirmed, %d unknown", n.name, broken.Seconds(),
+	a.t.Logf("%s %-30s (group %d) %5.1f s, healed after %4.1f s; %d confirmed, %d unknown", begin.Format(time.TimeOnly), n.name, a.aim, broken.Seconds(),
 		(time.Since(begin) - broken).Seconds(), after.Confirmed-before.Confirmed, after.Unknown-before.Unknown)
 }
 

@@ -19,9 +19,15 @@ const repeats = 20
 
 // publishOnce publishes messages with ids, and each again under its id until it is
 // confirmed, through any node, over AMQP or MQTT. It does not end before all are, so
-// each has to be in the log exactly once.
-func (l *load) publishOnce(ctx context.Context, c *client) {
-	r := &repeater{load: l, client: c}
+// each has to be in the log of every target exactly once.
+func (l *load) publishOnce(exchange, key string, targets ...*history.Topic) func(context.Context, *client) {
+	return func(ctx context.Context, c *client) {
+		(&repeater{client: c, exchange: exchange, key: key, targets: targets}).run(ctx)
+	}
+}
+
+func (r *repeater) run(ctx context.Context) {
+	c := r.client
 	for ctx.Err() == nil {
 		r.connect(ctx, ctx)
 	}
@@ -31,15 +37,17 @@ func (l *load) publishOnce(ctx context.Context, c *client) {
 		r.connect(ctx, last)
 	}
 	if len(c.pending) > 0 {
-		l.t.Errorf("once: %s has %d unconfirmed messages", c.name, len(c.pending))
+		c.load.t.Errorf("%s has %d unconfirmed messages", c.name, len(c.pending))
 	}
 }
 
 // repeater is a publisher that repeats itself.
 type repeater struct {
-	load   *load
-	client *client
-	sent   []string // that was confirmed, the newest ones
+	client   *client
+	exchange string
+	key      string // also the MQTT topic
+	targets  []*history.Topic
+	sent     []string // that was confirmed, the newest ones
 }
 
 // connect publishes new messages until fresh is done and retries until ctx is done.
@@ -124,8 +132,8 @@ func (r *repeater) overAMQP(fresh, ctx context.Context) error {
 		if !ok {
 			return nil
 		}
-		outcome := r.load.once.Publish(payload, r.client.name, r.client.epoch, n2seq(n))
-		confirm, err := conn.ch.PublishWithDeferredConfirm("", "once", false, false, amqp.Publishing{
+		outcome := publishTo(r.targets, payload, r.client, n2seq(n))
+		confirm, err := conn.ch.PublishWithDeferredConfirm(r.exchange, r.key, false, false, amqp.Publishing{
 			Body: []byte(payload), DeliveryMode: amqp.Persistent, Headers: amqp.Table{dedupID: idOf(payload)},
 		})
 		if err != nil {
@@ -150,9 +158,9 @@ func (r *repeater) overMQTT(fresh, ctx context.Context) error {
 		if !ok {
 			return nil
 		}
-		p := &paho.Publish{Topic: "once", QoS: byte(1 + r.client.rng.IntN(2)), Payload: []byte(payload), Properties: &paho.PublishProperties{}}
+		p := &paho.Publish{Topic: r.key, QoS: byte(1 + r.client.rng.IntN(2)), Payload: []byte(payload), Properties: &paho.PublishProperties{}}
 		p.Properties.User.Add(dedupID, idOf(payload))
-		outcome := r.load.once.Publish(payload, r.client.name, r.client.epoch, n2seq(n))
+		outcome := publishTo(r.targets, payload, r.client, n2seq(n))
 		try, cancel := context.WithTimeout(ctx, 10*time.Second)
 		answer, err := m.Publish(try, p)
 		cancel()

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -28,12 +29,19 @@ const pace = 5 * time.Millisecond
 //   - work: published over AMQP and MQTT, consumed by groups work and audit
 //   - events: published by idempotent Kafka producers
 //   - once: published with deduplication IDs and retried until confirmed
+//   - fan-a, fan-b: like once, but each publish goes to both
+//   - exact-a, exact-b: each QoS 2 publish goes to both, and to a session's subscription
+//
+// Consecutive topics are in different data groups if there are several.
 type load struct {
 	t       testing.TB
 	seed    uint64
+	groups  int // data groups at the start
 	work    *history.Topic
 	events  *history.Topic
 	once    *history.Topic
+	fan     []*history.Topic
+	exact   []*history.Topic
 	objects *history.Objects
 	locks   *locks
 
@@ -42,38 +50,92 @@ type load struct {
 	stop       context.CancelFunc // publishers
 	end        context.CancelFunc // consumers
 	progress   map[string]*atomic.Int64
+	qos2Node   atomic.Pointer[harness.Node] // where a QoS 2 publisher has last connected
 
 	mu  sync.Mutex
 	all []*harness.Node // that clients connect to
 }
 
-// groups are the share groups of the topics.
-var groups = map[string][]string{"work": {"work", "audit"}, "events": {"events"}, "once": {"once"}}
+// groups are the share groups of the topics. Group session stands for a subscription to exactTopic.
+var groups = map[string][]string{
+	"work": {"work", "audit"}, "events": {"events"}, "once": {"once"}, "exact-a": {"session"}, "exact-b": {"exact-b"},
+}
+
+// Routing keys on amq.topic. Key everywhere reaches a queue in each data group.
+const (
+	fanKey        = "fan"
+	everywhereKey = "everywhere"
+)
 
 func newLoad(t testing.TB, nodes []*harness.Node, seed uint64) *load {
 	return &load{
 		t: t, all: slices.Clone(nodes), seed: seed, work: history.NewTopic("work"), events: history.NewTopic("events"),
 		once: history.NewTopic("once"), objects: history.NewObjects(), locks: newLocks(), progress: map[string]*atomic.Int64{},
+		fan:   []*history.Topic{history.NewTopic("fan-a"), history.NewTopic("fan-b")},
+		exact: []*history.Topic{history.NewTopic("exact-a"), history.NewTopic("exact-b")},
 	}
 }
 
 // topics are those with a history.
-func (l *load) topics() []*history.Topic { return []*history.Topic{l.work, l.events, l.once} }
+func (l *load) topics() []*history.Topic {
+	return slices.Concat([]*history.Topic{l.work, l.events, l.once}, l.fan, l.exact)
+}
 
-// prepare declares the queues and publishes the first lock token.
+// publishTo begins an attempt in the history of each topic.
+func publishTo(topics []*history.Topic, payload string, c *client, seq int) func(history.Outcome) {
+	var outcomes []func(history.Outcome)
+	for _, topic := range topics {
+		outcomes = append(outcomes, topic.Publish(payload, c.name, c.epoch, seq))
+	}
+	return func(o history.Outcome) {
+		for _, outcome := range outcomes {
+			outcome(o)
+		}
+	}
+}
+
+// dataGroups returns the number of data groups that n knows.
+func dataGroups(t testing.TB, n *harness.Node) int {
+	t.Helper()
+	s, err := n.Status()
+	harness.Must(t, err)
+	return max(len(s.Groups)-1, 1) // without the catalog
+}
+
+// prepare declares the queues and publishes the first lock token. The queues go to the data
+// groups in turn, starting at one that the seed selects.
 func (l *load) prepare() {
 	l.t.Helper()
 	c, err := dialAMQP(l.nodes()[0])
 	harness.Must(l.t, err)
 	defer c.close()
-	for _, q := range []string{"work", "$share/audit/work", "events"} {
-		_, err := c.ch.QueueDeclare(q, true, false, false, false, nil)
+	l.groups = dataGroups(l.t, l.nodes()[0])
+	next := l.seed
+	declare := func(name, key string, args amqp.Table) {
+		next++
+		all := amqp.Table{"x-data-group": int32(1 + next%uint64(l.groups))}
+		maps.Copy(all, args)
+		_, err := c.ch.QueueDeclare(name, true, false, false, false, all)
 		harness.Must(l.t, err)
+		if key != "" {
+			harness.Must(l.t, c.ch.QueueBind(name, key, "amq.topic", false, nil))
+		}
 	}
-	for _, q := range []string{"once", lockQueue} {
-		_, err := c.ch.QueueDeclare(q, true, false, false, false, dedupWindowArgs)
-		harness.Must(l.t, err)
+	declare("work", "", nil)
+	declare("events", "", nil)
+	declare("once", "", dedupWindowArgs)
+	for _, topic := range l.fan {
+		declare(topic.Name, fanKey, dedupWindowArgs)
 	}
+	for _, topic := range l.exact {
+		declare(topic.Name, exactTopic, nil)
+	}
+	declare(lockQueue, "", dedupWindowArgs)
+	for i := range l.groups {
+		declare(fmt.Sprint(everywhereKey, "-", i), everywhereKey, nil)
+	}
+	_, err = c.ch.QueueDeclare("$share/audit/work", true, false, false, false, nil)
+	harness.Must(l.t, err)
 	harness.Must(l.t, c.ch.Confirm(false))
 	harness.PublishConfirmed(l.t, c.ch, "", lockQueue, tokenRecord(history.Token{}))
 }
@@ -91,14 +153,20 @@ func (l *load) start() {
 		c := l.client(name)
 		l.consumers.Go(func() { run(consuming, c) })
 	}
+	session := l.subscribeQoS2(l.client("qos2-subscriber"), l.exact[0], "session", exactTopic)
+	queue := l.subscribeQoS2(l.client("qos2-worker"), l.exact[1], "exact-b", "$queue/exact-b")
+	l.consumers.Go(func() { session(consuming) })
+	l.consumers.Go(func() { queue(consuming) })
 	for i := range 2 {
+		publish(fmt.Sprint("qos2-publisher-", i), l.publishQoS2)
 		publish(fmt.Sprint("amqp-publisher-", i), l.publishAMQP)
 		publish(fmt.Sprint("kafka-producer-", i), l.produceKafka)
-		publish(fmt.Sprint("repeater-", i), l.publishOnce)
+		publish(fmt.Sprint("repeater-", i), l.publishOnce("", "once", l.once))
 		consume(fmt.Sprint("amqp-worker-", i), l.consumerAMQP(l.work, "work", "work"))
 		consume(fmt.Sprint("amqp-locker-", i), l.lock)
 		consume(fmt.Sprint("amqp-namer-", i), l.name)
 	}
+	publish("fan-repeater", l.publishOnce("amq.topic", fanKey, l.fan...))
 	publish("mqtt-publisher", l.publishMQTT)
 	consume("mqtt-worker", l.consumerMQTT(l.work, "work", "$queue/work"))
 	consume("amqp-auditor", l.consumerAMQP(l.work, "audit", "$share/audit/work"))

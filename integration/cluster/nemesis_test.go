@@ -1,31 +1,45 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// nemesis injects a fault and later removes it.
+// nemesis injects a fault and later removes it. Leader and follower in its name refer to the
+// group that inject has chosen: the catalog or any data group.
 type nemesis struct {
 	name string
 	run  func(*testCluster)
 }
 
+// target returns the leader of the group that the current nemesis aims at.
+func (a *testCluster) target() *harness.Node { return a.groupLeader(a.aim) }
+
+// bystander returns a random node other than target. It may lead other groups.
+func (a *testCluster) bystander() *harness.Node {
+	others := a.without(a.target())
+	return others[a.rng.IntN(len(others))]
+}
+
 // processFaults are kills, pauses and restarts.
 var processFaults = []nemesis{
-	{"kill the leader", func(a *testCluster) { a.kill(a.leader()) }},
-	{"kill a follower", func(a *testCluster) { a.kill(a.follower()) }},
+	{"kill the leader", func(a *testCluster) { a.kill(a.target()) }},
+	{"kill a follower", func(a *testCluster) { a.kill(a.bystander()) }},
 	{"kill all", func(a *testCluster) { a.kill(a.nodes()...) }},
-	{"kill a majority", func(a *testCluster) { a.kill(a.leader(), a.follower()) }},
+	{"kill a majority", func(a *testCluster) { a.kill(a.target(), a.bystander()) }},
 	{"restart one by one", (*testCluster).roll},
-	{"pause the leader", func(a *testCluster) { a.pauseNode(a.leader(), 5*time.Second) }},
-	{"pause a follower", func(a *testCluster) { a.pauseNode(a.follower(), 5*time.Second) }},
+	{"pause the leader", func(a *testCluster) { a.pauseNode(a.target(), 5*time.Second) }},
+	{"pause a follower", func(a *testCluster) { a.pauseNode(a.bystander(), 5*time.Second) }},
+	{"pause a QoS 2 client's node", func(a *testCluster) { a.pauseNode(a.l.qos2Node.Load(), 4*silence) }},
 	{"pause the leader often", func(a *testCluster) {
 		for range 4 {
-			a.pauseNode(a.leader(), 300*time.Millisecond)
+			a.pauseNode(a.target(), 300*time.Millisecond)
 		}
 	}},
 	{"drain the leader", (*testCluster).drain},
@@ -33,15 +47,15 @@ var processFaults = []nemesis{
 
 // longFaults are slow or permanent, and run only in TestChaos.
 var longFaults = []nemesis{
-	{"pause the leader long", func(a *testCluster) { a.pauseNode(a.leader(), 60*time.Second) }},
+	{"pause the leader long", func(a *testCluster) { a.pauseNode(a.target(), 60*time.Second) }},
 	{"replace a node", (*testCluster).replace},
 }
 
 // corruptionFaults flip bits in the files of a stopped node.
 var corruptionFaults = []nemesis{
-	{"a bit of a follower's log", func(a *testCluster) { a.flipLog(a.follower()) }},
-	{"a bit of the leader's log", func(a *testCluster) { a.flipLog(a.leader()) }},
-	{"bits of a follower's segments", func(a *testCluster) { a.flipSegments(a.follower()) }},
+	{"a bit of a follower's log", func(a *testCluster) { a.flipLog(a.bystander()) }},
+	{"a bit of the leader's log", func(a *testCluster) { a.flipLog(a.target()) }},
+	{"bits of a follower's segments", func(a *testCluster) { a.flipSegments(a.bystander()) }},
 }
 
 // replace swaps a node for a new one if the network has a spare host.
@@ -59,12 +73,12 @@ func (a *testCluster) replace() {
 
 // networkFaults cut, delay and lose packets between nodes; clients reach all of them.
 var networkFaults = []nemesis{
-	{"cut the leader off", func(a *testCluster) { a.cutOff(a.leader(), true, true) }},
-	{"cut a follower off", func(a *testCluster) { a.cutOff(a.follower(), true, true) }},
-	{"drop packets from the leader", func(a *testCluster) { a.cutOff(a.leader(), true, false) }},
-	{"drop packets to the leader", func(a *testCluster) { a.cutOff(a.leader(), false, true) }},
-	{"drop packets from a follower", func(a *testCluster) { a.cutOff(a.follower(), true, false) }},
-	{"drop packets to a follower", func(a *testCluster) { a.cutOff(a.follower(), false, true) }},
+	{"cut the leader off", func(a *testCluster) { a.cutOff(a.target(), true, true) }},
+	{"cut a follower off", func(a *testCluster) { a.cutOff(a.bystander(), true, true) }},
+	{"drop packets from the leader", func(a *testCluster) { a.cutOff(a.target(), true, false) }},
+	{"drop packets to the leader", func(a *testCluster) { a.cutOff(a.target(), false, true) }},
+	{"drop packets from a follower", func(a *testCluster) { a.cutOff(a.bystander(), true, false) }},
+	{"drop packets to a follower", func(a *testCluster) { a.cutOff(a.bystander(), false, true) }},
 	{"ring: one link is cut", (*testCluster).ring},
 	{"all are cut", func(a *testCluster) {
 		a.links(func(from, to int) harness.Link { return harness.Link{Cut: true} })
@@ -112,9 +126,9 @@ func (a *testCluster) pauseNode(n *harness.Node, d time.Duration) {
 }
 
 func (a *testCluster) drain() {
-	n := a.leader()
+	n := a.target()
 	a.must(n.Drain(), "drain node %d", n.ID)
-	_, err := a.c.NextLeader(n, recoveryTimeout)
+	_, err := a.c.NextGroupLeader(a.aim, n, recoveryTimeout)
 	a.must(err, "after the drain")
 	a.hold(2 * time.Second)
 	a.must(n.Undrain(), "undo the drain of node %d", n.ID)
@@ -130,8 +144,39 @@ func (a *testCluster) links(link func(from, to int) harness.Link, served ...*har
 		}
 	}
 	a.hold(5 * time.Second)
-	a.waitAvailable(served...)
+	a.waitAllGroups(served)
 	a.c.Net.Heal()
+}
+
+// waitAllGroups waits until a publish to every data group is confirmed through each node.
+func (a *testCluster) waitAllGroups(nodes []*harness.Node) {
+	for _, n := range nodes {
+		begin := time.Now()
+		for err := publishEverywhere(n); err != nil; err = publishEverywhere(n) {
+			if time.Since(begin) > recoveryTimeout {
+				a.t.Errorf("node %d did not confirm a publish to all data groups within %v: %v", n.ID, recoveryTimeout, err)
+				break
+			}
+			pause(a.t.Context(), retry)
+		}
+	}
+}
+
+func publishEverywhere(n *harness.Node) error {
+	conn, err := dialAMQP(n)
+	if err != nil {
+		return err
+	}
+	defer conn.close()
+	defer time.AfterFunc(failoverTime, conn.close).Stop()
+	if err := conn.ch.Confirm(false); err != nil {
+		return err
+	}
+	confirm, err := conn.ch.PublishWithDeferredConfirm("amq.topic", everywhereKey, false, false, amqp.Publishing{})
+	if err == nil && !confirm.Wait() {
+		err = errors.New("not confirmed")
+	}
+	return err
 }
 
 // cutOff drops a node's outbound or inbound peer traffic, or both.
@@ -143,8 +188,8 @@ func (a *testCluster) cutOff(n *harness.Node, sends, receives bool) {
 
 // ring cuts one link, so that each node still reaches a majority, but not the same.
 func (a *testCluster) ring() {
-	x := a.leader()
-	y := a.follower()
+	x := a.target()
+	y := a.bystander()
 	a.links(func(from, to int) harness.Link {
 		return harness.Link{Cut: from == x.ID && to == y.ID || from == y.ID && to == x.ID}
 	}, a.nodes()...)
@@ -167,7 +212,7 @@ func (a *testCluster) flap() {
 // diskFaults break files and clocks; they need builds with faults.
 var diskFaults = []nemesis{
 	{"slow syncs at the leader", func(a *testCluster) {
-		a.broken(a.leader(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond})
+		a.broken(a.target(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond})
 	}},
 	{"syncs of seconds at the leader", func(a *testCluster) {
 		a.degradeLeaderDisk(harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
@@ -178,17 +223,17 @@ var diskFaults = []nemesis{
 		a.degradeLeaderDisk(harness.Rule{Op: "sync", Name: "*.wal", Delay: grace - 3*time.Second, Times: 1})
 	}},
 	{"slow syncs at a follower", func(a *testCluster) {
-		a.broken(a.follower(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
+		a.broken(a.bystander(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
 	}},
-	{"a sync fails at the leader", func(a *testCluster) { a.failSync(a.leader()) }},
-	{"a sync fails at a follower", func(a *testCluster) { a.failSync(a.follower()) }},
-	{"full disk at the leader", func(a *testCluster) { a.full(a.leader()) }},
-	{"full disk at a follower", func(a *testCluster) { a.full(a.follower()) }},
+	{"a sync fails at the leader", func(a *testCluster) { a.failSync(a.target()) }},
+	{"a sync fails at a follower", func(a *testCluster) { a.failSync(a.bystander()) }},
+	{"full disk at the leader", func(a *testCluster) { a.full(a.target()) }},
+	{"full disk at a follower", func(a *testCluster) { a.full(a.bystander()) }},
 	{"power loss of all", func(a *testCluster) { a.kill(a.nodes()...) }},
-	{"power loss of the leader", func(a *testCluster) { a.kill(a.leader()) }},
-	{"leader's clock ahead", func(a *testCluster) { a.clock(a.leader(), time.Hour) }},
-	{"leader's clock behind", func(a *testCluster) { a.clock(a.leader(), -time.Hour) }},
-	{"follower's clock ahead", func(a *testCluster) { a.clock(a.follower(), time.Hour) }},
+	{"power loss of the leader", func(a *testCluster) { a.kill(a.target()) }},
+	{"leader's clock ahead", func(a *testCluster) { a.clock(a.target(), time.Hour) }},
+	{"leader's clock behind", func(a *testCluster) { a.clock(a.target(), -time.Hour) }},
+	{"follower's clock ahead", func(a *testCluster) { a.clock(a.bystander(), time.Hour) }},
 }
 
 // broken adds a fault for a while.
@@ -201,13 +246,13 @@ func (a *testCluster) broken(n *harness.Node, r harness.Rule) {
 // degradeLeaderDisk injects a disk fault on the leader and expects a failover if there
 // are other nodes.
 func (a *testCluster) degradeLeaderDisk(r harness.Rule) {
-	n := a.leader()
+	n := a.target()
 	if len(a.nodes()) == 1 {
 		a.broken(n, r)
 		return
 	}
 	a.must(n.InjectFault(r), "break node %d", n.ID)
-	_, err := a.c.NextLeader(n, recoveryTimeout)
+	_, err := a.c.NextGroupLeader(a.aim, n, recoveryTimeout)
 	a.must(err, "failover from a slow disk")
 	a.hold(2 * time.Second)
 	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)

@@ -33,7 +33,7 @@ type Rule struct {
 }
 
 // FaultyBinary returns a binary that supports file system and clock fault injection.
-// Each test process builds it once.
+// It is TRIVIUM_FAULTY_BIN, or else each test process builds it once.
 func FaultyBinary(t testing.TB) string {
 	t.Helper()
 	path, err := faultyBinary()
@@ -42,6 +42,9 @@ func FaultyBinary(t testing.TB) string {
 }
 
 var faultyBinary = sync.OnceValues(func() (string, error) {
+	if p := os.Getenv("TRIVIUM_FAULTY_BIN"); p != "" {
+		return p, nil
+	}
 	root, err := moduleRoot()
 	if err != nil {
 		return "", err
