@@ -22,6 +22,9 @@ import (
 // grace bounds the time to detect a dead connection, including the hop between nodes.
 const grace = 15 * time.Second
 
+// slowClient is the wait for a client from which the test logs it.
+const slowClient = 5 * time.Second
+
 // pace is how often a publisher publishes.
 const pace = 5 * time.Millisecond
 
@@ -234,18 +237,23 @@ func (c *client) payload() string {
 // settle stops the publishers, and then the consumers once the backlog is empty.
 func (l *load) settle(timeout time.Duration) {
 	l.t.Helper()
+	begin := time.Now()
 	l.stop()
 	l.publishers.Wait()
+	l.t.Logf("the publishers stopped after %.1f s", time.Since(begin).Seconds())
 	deadline := time.Now().Add(timeout)
 	for _, topic := range l.topics() {
 		for _, group := range groups[topic.Name] {
-			left := topic.Undelivered(group)
+			left, begin := topic.Undelivered(group), time.Now()
+			backlog := len(left)
 			for len(left) > 0 && time.Now().Before(deadline) {
 				pause(context.Background(), 50*time.Millisecond)
 				left = topic.Undelivered(group)
 			}
 			if len(left) > 0 {
 				l.t.Errorf("%s: group %s has not got %d confirmed messages, e.g. %.60q", topic.Name, group, len(left), left[0])
+			} else if took := time.Since(begin); took > slowClient {
+				l.t.Logf("%s: group %s took %.1f s for a backlog of %d", topic.Name, group, took.Seconds(), backlog)
 			}
 		}
 	}
@@ -296,18 +304,22 @@ func (l *load) achieved() map[string]int64 {
 // waitProgress waits until every client does something again.
 func (l *load) waitProgress(timeout time.Duration) {
 	l.t.Helper()
-	before, deadline := l.achieved(), time.Now().Add(timeout)
-	for {
-		var stuck []string
+	before, begin := l.achieved(), time.Now()
+	for stuck := []string(nil); ; {
+		last := stuck
+		stuck = nil
 		for name, n := range l.achieved() {
 			if n == before[name] {
 				stuck = append(stuck, name)
 			}
 		}
 		if len(stuck) == 0 {
+			if took := time.Since(begin); took > slowClient {
+				l.t.Logf("waited %.1f s for %v", took.Seconds(), last)
+			}
 			return
 		}
-		if time.Now().After(deadline) {
+		if time.Since(begin) > timeout {
 			l.t.Errorf("after %v stuck: %v", timeout, stuck)
 			return
 		}
