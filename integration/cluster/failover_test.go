@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -168,10 +167,8 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 		}
 	})
 	other := a.without(n)[0]
-	harness.Wait(t, drainTime, "another node is the leader", func() bool {
-		var said struct{ Node string }
-		return other.Get("/api/overview", &said) == nil && said.Node != fmt.Sprint("trivium@", n.ID)
-	})
+	_, err = a.c.NextLeader(n, drainTime)
+	harness.Must(t, err)
 	if _, err := openAMQP(t, other, false).ch.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
 		t.Error("auto-delete queue survived its only consumer")
 	}
