@@ -78,22 +78,22 @@ func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]by
 	}
 }
 
-// Only a group's coordinator handles its requests, but every node returns its committed
-// offsets.
+// Every node answers group requests as the coordinator does, and returns the committed offsets.
 func TestKafkaCoordinators(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	id := k.topic(k.c.Nodes[0], "t", 1)
 	for i, group := range groupNames(9) {
 		coordinator := k.coordinator(group)
-		for _, n := range k.others(coordinator) {
-			for request, code := range k.misdirected(n, group, "t", id) {
-				if code != kerr.NotCoordinator.Code {
-					t.Errorf("node %d, %s of %s, which node %d coordinates: %v", n.ID, request, group, coordinator.ID, kerr.ErrorForCode(code))
-				}
+		want := k.misdirected(coordinator, group+"-direct", "t", id)
+		others := k.others(coordinator)
+		for _, n := range others {
+			if got := k.misdirected(n, fmt.Sprint(group, "-", n.ID), "t", id); !maps.Equal(got, want) || got["join"] != kerr.MemberIDRequired.Code {
+				t.Errorf("error codes of node %d: got %v, want those of the coordinator, %v", n.ID, got, want)
 			}
 		}
-		if code := k.commitAt(coordinator, group, "t", id, int64(100+i)); code != 0 {
-			t.Errorf("node %d: commit of %s: %v", coordinator.ID, group, kerr.ErrorForCode(code))
+		via := k.c.Nodes[i%len(k.c.Nodes)]
+		if code := k.commitAt(via, group, "t", id, int64(100+i)); code != 0 {
+			t.Errorf("node %d: commit of %s: %v", via.ID, group, kerr.ErrorForCode(code))
 		}
 		for _, n := range k.c.Nodes {
 			if offset := k.committedAt(n, group, "t", id); offset != int64(100+i) {

@@ -49,6 +49,16 @@ func (b *Broker) Operate(id kernel.Identity, info kernel.ConnectionInfo) (*Conn,
 	return b.connect(id, info, nil, true)
 }
 
+// Proxy returns a Conn for one request of a client of another node. It checks permissions, but is
+// not listed and counts against no quota. It must not be closed, so it cannot own anything.
+func (b *Broker) Proxy(id kernel.Identity, protocol kernel.Protocol) (*Conn, error) {
+	client, err := b.Topology.NewClient(id, kernel.ConnectionInfo{Protocol: protocol}, 0, false)
+	if err != nil {
+		return nil, err
+	}
+	return &Conn{Client: client, b: b}, nil
+}
+
 func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error), operator bool) (*Conn, error) {
 	process := b.Controller.Process()
 	if process == 0 {

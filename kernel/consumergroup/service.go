@@ -33,6 +33,7 @@ type Service struct {
 	cfg       Config
 	stopWatch func()
 	size      atomic.Pointer[func(tenant, group string) int]
+	handler   atomic.Pointer[Handler]
 
 	mu        sync.Mutex
 	stores    map[kernel.Location]*store // of the data groups that this node leads

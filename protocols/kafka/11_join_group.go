@@ -31,7 +31,7 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 	if req.RebalanceTimeoutMillis < 0 {
 		q.Rebalance = q.Session
 	}
-	q.ClientHost = remoteHost(c.net)
+	q.ClientHost = c.host
 	prefix := c.clientID
 	if req.InstanceID != nil {
 		q.Instance, prefix = *req.InstanceID, *req.InstanceID

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"fmt"
-	"net"
 	"slices"
 	"time"
 
@@ -57,9 +56,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 	}
 	config, m := groupConfig(stored), old
 	m.id, m.clientID, m.expires = req.MemberID, c.clientID, now.Add(config.duration(configSessionTimeout))
-	if host, _, err := net.SplitHostPort(c.net.RemoteAddr().String()); err == nil {
-		m.host = "/" + host
-	}
+	m.host = c.host
 	if req.RackID != nil {
 		m.rack = req.RackID
 	}

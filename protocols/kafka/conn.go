@@ -40,7 +40,8 @@ var errStopping = errors.New("kafka: server is stopping")
 // comment says otherwise.
 type conn struct {
 	srv           *Server
-	net           net.Conn
+	net           net.Conn // nil for a forwarded request
+	host          string   // see remoteHost
 	log           zerolog.Logger
 	ctx           context.Context // done when the connection ends; for all goroutines
 	end           context.CancelCauseFunc
@@ -69,7 +70,7 @@ func (s *Server) serve(nc net.Conn) {
 	defer finish()
 	c := &conn{
 		srv: s, net: nc, ctx: ctx, end: end, drain: drain, finish: finish, pending: make(chan *reply, maxPending),
-		log: s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(), started: time.Now(),
+		log: s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(), started: time.Now(), host: remoteHost(nc),
 	}
 	c.produce.init(c)
 	c.frames = frameReader{src: nc, beforeRead: func() { c.deadline(chunkTimeout) }}
@@ -235,6 +236,9 @@ func (c *conn) handle(frame []byte) error {
 	r, err := c.queue(h.correlation)
 	if err != nil {
 		return err
+	}
+	if forwarded(h.key) && c.forward(h.key, frame, r) {
+		return nil
 	}
 	if cost := decodedSize(h.key, len(frame)); cost > 0 {
 		if err := c.srv.decoded.Acquire(c.ctx, cost); err != nil {

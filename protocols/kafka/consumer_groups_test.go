@@ -35,7 +35,7 @@ func joinRequest(name string) *kmsg.JoinGroupRequest {
 }
 
 // FindCoordinator names the leader of the tenant's home group, and other nodes return
-// NOT_COORDINATOR.
+// NOT_COORDINATOR if they cannot reach it.
 func TestHomeLeaderCoordinates(t *testing.T) {
 	const name = "g"
 	for node, id := range map[string]int32{"3-a": 3, "5-b": 5} {

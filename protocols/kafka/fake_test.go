@@ -544,3 +544,8 @@ func (l *fakeLog) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 		delete(l.watches, ready)
 	}
 }
+
+// Forward fails as it does while the coordinator is unreachable.
+func (n *fakeNode) Forward(context.Context, kernel.Identity, string, []byte) ([]byte, error) {
+	return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "no coordinator")
+}

@@ -32,6 +32,7 @@ type node interface {
 
 	// These are methods of consumergroup.Service.
 	Coordinate(tenant string) (consumergroup.Epoch, context.Context, error)
+	Forward(ctx context.Context, id kernel.Identity, clientHost string, request []byte) ([]byte, error)
 	Metadata(by consumergroup.Epoch, group string) ([]byte, error)
 	PutMetadata(ctx context.Context, by consumergroup.Epoch, group string, value []byte) error
 	HasOffsets(by consumergroup.Epoch, group string) bool

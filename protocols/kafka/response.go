@@ -17,7 +17,7 @@ type reply struct {
 	ready       chan struct{} // closed when one of the fields below is set
 
 	resp kmsg.Response // nil if no response is sent
-	raw  []byte        // raw SASL frame after SaslHandshake v0
+	raw  []byte        // an encoded frame without its size
 	late func(context.Context, *writer) error
 	end  bool // close the connection after this reply
 }
@@ -32,7 +32,7 @@ func (r *reply) send(resp kmsg.Response) {
 	close(r.ready)
 }
 
-// sendRaw completes the reply with a frame that has no header.
+// sendRaw completes the reply with the body of a frame, to which the writer adds only the size.
 func (r *reply) sendRaw(b []byte) {
 	r.raw = b
 	close(r.ready)

@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -120,10 +121,18 @@ type Server struct {
 // invalid. The caller must call Shutdown.
 func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
 	s, err := newServer(brokerNode{b, b.ConsumerGroups}, cfg)
-	if err == nil {
-		b.ConsumerGroups.SetGroupSize(s.groupSize)
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+	b.ConsumerGroups.SetGroupSize(s.groupSize)
+	b.ConsumerGroups.SetHandler(func(ctx context.Context, id kernel.Identity, host string, frame []byte) ([]byte, error) {
+		c, err := b.Proxy(id, protocol)
+		if err != nil {
+			return nil, err
+		}
+		return s.handleForwarded(ctx, brokerClient{c}, host, frame)
+	})
+	return s, nil
 }
 
 func newServer(n node, cfg Config) (*Server, error) {

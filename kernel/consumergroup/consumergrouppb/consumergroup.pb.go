@@ -307,6 +307,126 @@ func (x *ResetRequest) GetOffsets() []*Offset {
 	return nil
 }
 
+type ForwardRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	User          []byte                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	Anonymous     bool                   `protobuf:"varint,3,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
+	ClientHost    string                 `protobuf:"bytes,4,opt,name=client_host,json=clientHost,proto3" json:"client_host,omitempty"`
+	Request       []byte                 `protobuf:"bytes,5,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForwardRequest) Reset() {
+	*x = ForwardRequest{}
+	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForwardRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForwardRequest) ProtoMessage() {}
+
+func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForwardRequest.ProtoReflect.Descriptor instead.
+func (*ForwardRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ForwardRequest) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *ForwardRequest) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *ForwardRequest) GetAnonymous() bool {
+	if x != nil {
+		return x.Anonymous
+	}
+	return false
+}
+
+func (x *ForwardRequest) GetClientHost() string {
+	if x != nil {
+		return x.ClientHost
+	}
+	return ""
+}
+
+func (x *ForwardRequest) GetRequest() []byte {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type ForwardResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Response      []byte                 `protobuf:"bytes,1,opt,name=response,proto3" json:"response,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForwardResponse) Reset() {
+	*x = ForwardResponse{}
+	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForwardResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForwardResponse) ProtoMessage() {}
+
+func (x *ForwardResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForwardResponse.ProtoReflect.Descriptor instead.
+func (*ForwardResponse) Descriptor() ([]byte, []int) {
+	return file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ForwardResponse) GetResponse() []byte {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
 // Offset is a committed offset. It is also the stored value.
 type Offset struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -322,7 +442,7 @@ type Offset struct {
 
 func (x *Offset) Reset() {
 	*x = Offset{}
-	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -334,7 +454,7 @@ func (x *Offset) String() string {
 func (*Offset) ProtoMessage() {}
 
 func (x *Offset) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	mi := &file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -347,7 +467,7 @@ func (x *Offset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offset.ProtoReflect.Descriptor instead.
 func (*Offset) Descriptor() ([]byte, []int) {
-	return file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{5}
+	return file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Offset) GetTopic() []byte {
@@ -415,17 +535,27 @@ const file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDesc = ""
 	"\fResetRequest\x125\n" +
 	"\x06tenant\x18\x01 \x01(\v2\x1d.trivium.consumergroup.TenantR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x127\n" +
-	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\"\xaf\x01\n" +
+	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\"\x95\x01\n" +
+	"\x0eForwardRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\fR\x04user\x12\x1c\n" +
+	"\tanonymous\x18\x03 \x01(\bR\tanonymous\x12\x1f\n" +
+	"\vclient_host\x18\x04 \x01(\tR\n" +
+	"clientHost\x12\x18\n" +
+	"\arequest\x18\x05 \x01(\fR\arequest\"-\n" +
+	"\x0fForwardResponse\x12\x1a\n" +
+	"\bresponse\x18\x01 \x01(\fR\bresponse\"\xaf\x01\n" +
 	"\x06Offset\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12!\n" +
 	"\fleader_epoch\x18\x04 \x01(\x11R\vleaderEpoch\x12\x1a\n" +
 	"\bmetadata\x18\x05 \x01(\fR\bmetadata\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x04R\brevision2\xa6\x01\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevision2\x80\x02\n" +
 	"\x0eConsumerGroups\x12O\n" +
 	"\x04List\x12\".trivium.consumergroup.ListRequest\x1a#.trivium.consumergroup.ListResponse\x12C\n" +
-	"\x05Reset\x12#.trivium.consumergroup.ResetRequest\x1a\x15.trivium.kernel.EmptyBDZBgithub.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppbb\x06proto3"
+	"\x05Reset\x12#.trivium.consumergroup.ResetRequest\x1a\x15.trivium.kernel.Empty\x12X\n" +
+	"\aForward\x12%.trivium.consumergroup.ForwardRequest\x1a&.trivium.consumergroup.ForwardResponseBDZBgithub.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppbb\x06proto3"
 
 var (
 	file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescOnce sync.Once
@@ -439,28 +569,32 @@ func file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP()
 	return file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDescData
 }
 
-var file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_kernel_consumergroup_consumergrouppb_consumergroup_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_kernel_consumergroup_consumergrouppb_consumergroup_proto_goTypes = []any{
-	(*Tenant)(nil),         // 0: trivium.consumergroup.Tenant
-	(*ListRequest)(nil),    // 1: trivium.consumergroup.ListRequest
-	(*ListResponse)(nil),   // 2: trivium.consumergroup.ListResponse
-	(*Group)(nil),          // 3: trivium.consumergroup.Group
-	(*ResetRequest)(nil),   // 4: trivium.consumergroup.ResetRequest
-	(*Offset)(nil),         // 5: trivium.consumergroup.Offset
-	(*kernelpb.Empty)(nil), // 6: trivium.kernel.Empty
+	(*Tenant)(nil),          // 0: trivium.consumergroup.Tenant
+	(*ListRequest)(nil),     // 1: trivium.consumergroup.ListRequest
+	(*ListResponse)(nil),    // 2: trivium.consumergroup.ListResponse
+	(*Group)(nil),           // 3: trivium.consumergroup.Group
+	(*ResetRequest)(nil),    // 4: trivium.consumergroup.ResetRequest
+	(*ForwardRequest)(nil),  // 5: trivium.consumergroup.ForwardRequest
+	(*ForwardResponse)(nil), // 6: trivium.consumergroup.ForwardResponse
+	(*Offset)(nil),          // 7: trivium.consumergroup.Offset
+	(*kernelpb.Empty)(nil),  // 8: trivium.kernel.Empty
 }
 var file_kernel_consumergroup_consumergrouppb_consumergroup_proto_depIdxs = []int32{
 	0, // 0: trivium.consumergroup.ListRequest.tenant:type_name -> trivium.consumergroup.Tenant
 	3, // 1: trivium.consumergroup.ListResponse.groups:type_name -> trivium.consumergroup.Group
-	5, // 2: trivium.consumergroup.Group.offsets:type_name -> trivium.consumergroup.Offset
+	7, // 2: trivium.consumergroup.Group.offsets:type_name -> trivium.consumergroup.Offset
 	0, // 3: trivium.consumergroup.ResetRequest.tenant:type_name -> trivium.consumergroup.Tenant
-	5, // 4: trivium.consumergroup.ResetRequest.offsets:type_name -> trivium.consumergroup.Offset
+	7, // 4: trivium.consumergroup.ResetRequest.offsets:type_name -> trivium.consumergroup.Offset
 	1, // 5: trivium.consumergroup.ConsumerGroups.List:input_type -> trivium.consumergroup.ListRequest
 	4, // 6: trivium.consumergroup.ConsumerGroups.Reset:input_type -> trivium.consumergroup.ResetRequest
-	2, // 7: trivium.consumergroup.ConsumerGroups.List:output_type -> trivium.consumergroup.ListResponse
-	6, // 8: trivium.consumergroup.ConsumerGroups.Reset:output_type -> trivium.kernel.Empty
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
+	5, // 7: trivium.consumergroup.ConsumerGroups.Forward:input_type -> trivium.consumergroup.ForwardRequest
+	2, // 8: trivium.consumergroup.ConsumerGroups.List:output_type -> trivium.consumergroup.ListResponse
+	8, // 9: trivium.consumergroup.ConsumerGroups.Reset:output_type -> trivium.kernel.Empty
+	6, // 10: trivium.consumergroup.ConsumerGroups.Forward:output_type -> trivium.consumergroup.ForwardResponse
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
 	5, // [5:5] is the sub-list for extension extendee
 	0, // [0:5] is the sub-list for field type_name
@@ -478,7 +612,7 @@ func file_kernel_consumergroup_consumergrouppb_consumergroup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDesc), len(file_kernel_consumergroup_consumergrouppb_consumergroup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -20,8 +20,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ConsumerGroups_List_FullMethodName  = "/trivium.consumergroup.ConsumerGroups/List"
-	ConsumerGroups_Reset_FullMethodName = "/trivium.consumergroup.ConsumerGroups/Reset"
+	ConsumerGroups_List_FullMethodName    = "/trivium.consumergroup.ConsumerGroups/List"
+	ConsumerGroups_Reset_FullMethodName   = "/trivium.consumergroup.ConsumerGroups/Reset"
+	ConsumerGroups_Forward_FullMethodName = "/trivium.consumergroup.ConsumerGroups/Forward"
 )
 
 // ConsumerGroupsClient is the client API for ConsumerGroups service.
@@ -34,6 +35,8 @@ type ConsumerGroupsClient interface {
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
 	// Reset stores offsets without a coordinator epoch.
 	Reset(ctx context.Context, in *ResetRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
+	// Forward passes a client's request to the coordinator, which checks the user's permissions.
+	Forward(ctx context.Context, in *ForwardRequest, opts ...grpc.CallOption) (*ForwardResponse, error)
 }
 
 type consumerGroupsClient struct {
@@ -64,6 +67,16 @@ func (c *consumerGroupsClient) Reset(ctx context.Context, in *ResetRequest, opts
 	return out, nil
 }
 
+func (c *consumerGroupsClient) Forward(ctx context.Context, in *ForwardRequest, opts ...grpc.CallOption) (*ForwardResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ForwardResponse)
+	err := c.cc.Invoke(ctx, ConsumerGroups_Forward_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ConsumerGroupsServer is the server API for ConsumerGroups service.
 // All implementations should embed UnimplementedConsumerGroupsServer
 // for forward compatibility.
@@ -74,6 +87,8 @@ type ConsumerGroupsServer interface {
 	List(context.Context, *ListRequest) (*ListResponse, error)
 	// Reset stores offsets without a coordinator epoch.
 	Reset(context.Context, *ResetRequest) (*kernelpb.Empty, error)
+	// Forward passes a client's request to the coordinator, which checks the user's permissions.
+	Forward(context.Context, *ForwardRequest) (*ForwardResponse, error)
 }
 
 // UnimplementedConsumerGroupsServer should be embedded to have
@@ -88,6 +103,9 @@ func (UnimplementedConsumerGroupsServer) List(context.Context, *ListRequest) (*L
 }
 func (UnimplementedConsumerGroupsServer) Reset(context.Context, *ResetRequest) (*kernelpb.Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reset not implemented")
+}
+func (UnimplementedConsumerGroupsServer) Forward(context.Context, *ForwardRequest) (*ForwardResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Forward not implemented")
 }
 func (UnimplementedConsumerGroupsServer) testEmbeddedByValue() {}
 
@@ -145,6 +163,24 @@ func _ConsumerGroups_Reset_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ConsumerGroups_Forward_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ForwardRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsumerGroupsServer).Forward(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ConsumerGroups_Forward_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsumerGroupsServer).Forward(ctx, req.(*ForwardRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ConsumerGroups_ServiceDesc is the grpc.ServiceDesc for ConsumerGroups service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -159,6 +195,10 @@ var ConsumerGroups_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Reset",
 			Handler:    _ConsumerGroups_Reset_Handler,
+		},
+		{
+			MethodName: "Forward",
+			Handler:    _ConsumerGroups_Forward_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,70 @@
+package kafka
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// forwarded reports whether a node passes requests of a type on to the group coordinator.
+func forwarded(key int16) bool {
+	switch kmsg.Key(key) {
+	case kmsg.OffsetCommit, kmsg.JoinGroup, kmsg.Heartbeat, kmsg.LeaveGroup, kmsg.SyncGroup,
+		kmsg.DescribeGroups, kmsg.DeleteGroups, kmsg.OffsetDelete:
+		return true
+	}
+	return false
+}
+
+// forward completes r with the response of the coordinator on another node, and reports whether
+// it did. Otherwise the local handler answers, with NOT_COORDINATOR if this node does not
+// coordinate. As in Kafka, the connection's later requests wait.
+func (c *conn) forward(key int16, frame []byte, r *reply) bool {
+	if _, code := c.coordinate(); code == 0 {
+		return false
+	}
+	timeout := 2 * leaderWaitTimeout
+	if key == keyJoinGroup || key == keySyncGroup {
+		timeout = idleTimeout // the coordinator enforces the rebalance timeout
+	}
+	ctx, cancel := context.WithTimeout(c.drain, timeout)
+	defer cancel()
+	response, err := c.srv.node.Forward(ctx, c.client.Identity(), c.host, frame)
+	if err == nil {
+		r.sendRaw(response)
+	}
+	return err == nil
+}
+
+// handleForwarded implements consumergroup.Handler. The response includes its header.
+func (s *Server) handleForwarded(ctx context.Context, client client, host string, frame []byte) ([]byte, error) {
+	h, rest, err := parseHeader(frame)
+	if err != nil {
+		return nil, err
+	}
+	a := apis[h.key]
+	if !forwarded(h.key) || h.version > a.max {
+		return nil, kernel.Errorf(kernel.CodePrecondition, "", "", "%s version %d cannot be forwarded", apiName(h.key), h.version)
+	}
+	cost := decodedSize(h.key, len(frame))
+	if err := s.decoded.Acquire(ctx, cost); err != nil {
+		return nil, err
+	}
+	r := newReply(h.correlation)
+	req, err := decode(h, rest)
+	if err == nil {
+		a.handle(&conn{srv: s, log: s.cfg.Log, ctx: ctx, drain: ctx, client: client, clientID: h.clientID, host: host}, req, r)
+	}
+	s.decoded.Release(cost)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-r.ready:
+		return r.resp.AppendTo(appendHeader(nil, h.correlation, r.resp.IsFlexible()))[4:], nil // without the size
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
