@@ -387,6 +387,24 @@ func (b *Broker) Close(ctx context.Context) error {
 // leaveTimeout bounds the leadership transfers and the end of the process, which need a quorum.
 const leaveTimeout = 2 * time.Second
 
+// closeClients closes the remaining connections while the node can still commit, so that their
+// auto-delete queues go at once. It waits for at most leaveTimeout.
+func (b *Broker) closeClients() {
+	var closing sync.WaitGroup
+	for _, c := range b.clients.list() {
+		closing.Go(c.Close)
+	}
+	closed := make(chan struct{})
+	b.workers.Go(func() {
+		closing.Wait()
+		close(closed)
+	})
+	select {
+	case <-closed:
+	case <-time.After(leaveTimeout):
+	}
+}
+
 func (b *Broker) close(ctx context.Context) error {
 	b.Drain()
 	conns := b.clients.list()
@@ -398,6 +416,9 @@ func (b *Broker) close(ctx context.Context) error {
 		case <-c.done:
 		case <-ctx.Done():
 		}
+	}
+	if b.Controller.HasLease() && !b.Node.Alone() {
+		b.closeClients()
 	}
 	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
