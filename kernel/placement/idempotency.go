@@ -55,7 +55,10 @@ func (g *Group) FenceSession(ctx context.Context, session string, epoch, since u
 
 // SessionUpdate lists changes of a session's packet IDs.
 type SessionUpdate struct {
-	Release []uint16 // inbound IDs to free
+	// Sequence increases with each update of an epoch, so that a delayed repeat cannot free a
+	// packet ID that the client has reused. An update with Sequence 0 is always applied.
+	Sequence uint64
+	Release  []uint16 // inbound IDs to free
 	// Reserve takes outbound IDs that have no record. Complete ends outbound deliveries in
 	// any state and rejects their unsettled records.
 	Reserve, Complete []kernel.QoS2ID
@@ -83,7 +86,8 @@ func fenceCommand(session string, epoch, since uint64) []byte {
 }
 
 func updateCommand(session string, epoch uint64, u SessionUpdate) []byte {
-	b := binary.AppendUvarint(sessionCommand(cmdUpdate, session, epoch), uint64(len(u.Release)))
+	b := binary.AppendUvarint(sessionCommand(cmdUpdate, session, epoch), u.Sequence)
+	b = binary.AppendUvarint(b, uint64(len(u.Release)))
 	for _, n := range u.Release {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
@@ -114,9 +118,16 @@ func (m *fsm) applySession(kind byte, d *entry.Decoder) (res commandResult) {
 		if since := d.Uvarint(); current < since {
 			m.forget(session)
 		}
-		m.packetIDs.of(session).epoch = epoch
+		if l := m.packetIDs.of(session); l.epoch != epoch {
+			l.epoch, l.sequence = epoch, 0
+		}
 	default:
-		m.release(m.packetIDs[session], d)
+		l, sequence := m.packetIDs.of(session), d.Uvarint()
+		if sequence != 0 && sequence <= l.sequence {
+			break
+		}
+		l.sequence = max(l.sequence, sequence)
+		l.release(d)
 		for len(d.B) > 0 && d.Err == nil {
 			m.applyPin(session, d)
 		}
@@ -188,13 +199,11 @@ func (l *packetIDTable) use(packetID uint16, parts uint64) {
 	l.used[packetID] = parts
 }
 
-func (m *fsm) release(l *packetIDTable, d *entry.Decoder) {
+func (l *packetIDTable) release(d *entry.Decoder) {
 	for n := d.Count(1); n > 0 && d.Err == nil; n-- {
-		if packetID := d.PacketID(); l != nil {
-			delete(l.used, packetID)
-		}
+		delete(l.used, d.PacketID())
 	}
-	if l != nil && len(l.used) == 0 {
+	if len(l.used) == 0 {
 		l.used = nil // a map does not shrink
 	}
 }

@@ -85,7 +85,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	want(1)
 	fence(s, 2, 1, "map[7:1]")
 	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // not a duplicate, which would be confirmed
-	release := SessionUpdate{Release: []uint16{7, 9}}
+	release := SessionUpdate{Sequence: 1, Release: []uint16{7, 9}}
 	code(t, g.UpdateSession(soon(t), s, 1, release), kernel.CodeFenced)
 	_, err := g.FenceSession(soon(t), s, 1, 1)
 	code(t, err, kernel.CodeFenced)
@@ -100,6 +100,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	must(t, send("/\x00other", 7, 0, 1, ids...))
 	want(5)
 	reopen(true)
+	must(t, g.UpdateSession(soon(t), s, 2, release)) // a delayed repeat
 	must(t, g.ForgetSession(soon(t), s, 1)) // too old
 	fence(s, 3, 1, "map[7:1 8:3]")
 	fence(s, 4, 4, "map[]") // a clean start

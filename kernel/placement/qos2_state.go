@@ -253,9 +253,10 @@ func (m *fsm) decodeQoS2(d *entry.Decoder) {
 // outbound ones in flight. It is replicated state, so every replica detects the same
 // duplicates.
 type packetIDTable struct {
-	epoch uint64                   // the attachment that may change the table
-	used  map[uint16]uint64        // see SessionState.PacketIDs
-	pins  map[uint16]*qos2Delivery // by packet ID
+	epoch    uint64                   // the attachment that may change the table
+	sequence uint64                   // of its last SessionUpdate
+	used     map[uint16]uint64        // see SessionState.PacketIDs
+	pins     map[uint16]*qos2Delivery // by packet ID
 }
 
 // packetIDTables maps session names to their tables. A table lasts until its session is
@@ -289,7 +290,7 @@ func (ls packetIDTables) appendTo(b []byte) []byte {
 }
 
 func (l *packetIDTable) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, l.epoch)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, l.epoch), l.sequence)
 	b = binary.AppendUvarint(b, uint64(len(l.used)))
 	for _, packetID := range slices.Sorted(maps.Keys(l.used)) {
 		b = binary.AppendUvarint(b, uint64(packetID))
@@ -306,7 +307,7 @@ func (ls packetIDTables) decode(d *entry.Decoder) {
 }
 
 func (l *packetIDTable) decode(d *entry.Decoder) {
-	l.epoch = d.Uvarint()
+	l.epoch, l.sequence = d.Uvarint(), d.Uvarint()
 	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
 		packetID := d.PacketID()
 		l.use(packetID, d.Uvarint())

@@ -33,7 +33,7 @@ func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDReques
 }
 
 func (s packetIDServer) Update(ctx context.Context, req *sessionpb.PacketIDRequest) (*kernelpb.Empty, error) {
-	var u placement.SessionUpdate
+	u := placement.SessionUpdate{Sequence: req.Sequence}
 	for _, id := range req.Release {
 		u.Release = append(u.Release, uint16(id))
 	}

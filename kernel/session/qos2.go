@@ -9,7 +9,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/publish"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
 
@@ -22,6 +21,7 @@ type qos2 struct {
 	mu     sync.Mutex
 	groups []kernel.Location // fenced with the attachment's epoch
 	used   map[uint16]*use
+	rounds uint64 // of updates so far
 	// queued holds the updates for the next round. idle is nil unless a goroutine sends them,
 	// and is closed when it ends.
 	queued []update
@@ -357,11 +357,12 @@ func (h *Session) sendRound(round []update) error {
 	requests := make(map[kernel.Location]*sessionpb.PacketIDRequest)
 	at := func(l kernel.Location) *sessionpb.PacketIDRequest {
 		if requests[l] == nil {
-			groups, requests[l] = append(groups, l), &sessionpb.PacketIDRequest{Session: []byte(h.logName), Epoch: h.epoch}
+			groups, requests[l] = append(groups, l), &sessionpb.PacketIDRequest{Session: []byte(h.logName), Epoch: h.epoch, Sequence: h.qos2.rounds}
 		}
 		return requests[l]
 	}
 	h.qos2.mu.Lock()
+	h.qos2.rounds++
 	for _, u := range round {
 		for _, use := range u.release {
 			// A repeated PUBREL must not free the ID again after PUBCOMP has let the client reuse it.
@@ -380,7 +381,7 @@ func (h *Session) sendRound(round []update) error {
 	}
 	h.qos2.mu.Unlock()
 	return forEach(groups, func(_ int, l kernel.Location) error {
-		_, err := h.s.packetIDsAt(l).Update(h.s.ctx, requests[l], rpc.Once)
+		_, err := h.s.packetIDsAt(l).Update(h.s.ctx, requests[l])
 		return unlessGone(err)
 	})
 }

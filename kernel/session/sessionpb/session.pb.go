@@ -1099,9 +1099,10 @@ type PacketIDRequest struct {
 	Session       []byte                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"` // kernel.SessionName
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Since         uint64                 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`            // Fence
-	Release       []uint32               `protobuf:"varint,4,rep,packed,name=release,proto3" json:"release,omitempty"` // Update, like the next two
+	Release       []uint32               `protobuf:"varint,4,rep,packed,name=release,proto3" json:"release,omitempty"` // Update, like the remaining fields
 	Reserve       []*Delivery            `protobuf:"bytes,5,rep,name=reserve,proto3" json:"reserve,omitempty"`
 	Complete      []*Delivery            `protobuf:"bytes,6,rep,name=complete,proto3" json:"complete,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,7,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1176,6 +1177,13 @@ func (x *PacketIDRequest) GetComplete() []*Delivery {
 		return x.Complete
 	}
 	return nil
+}
+
+func (x *PacketIDRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
 }
 
 // GroupState is a placement.SessionState.
@@ -1825,14 +1833,15 @@ const file_kernel_session_sessionpb_session_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x15.trivium.kernel.ErrorR\x05value:\x028\x01\"s\n" +
 	"\x0fAddGroupRequest\x12/\n" +
 	"\x06holder\x18\x01 \x01(\v2\x17.trivium.session.HolderR\x06holder\x12/\n" +
-	"\x05group\x18\x02 \x01(\v2\x19.trivium.session.LocationR\x05group\"\xdd\x01\n" +
+	"\x05group\x18\x02 \x01(\v2\x19.trivium.session.LocationR\x05group\"\xf9\x01\n" +
 	"\x0fPacketIDRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x04R\x05since\x12\x18\n" +
 	"\arelease\x18\x04 \x03(\rR\arelease\x123\n" +
 	"\areserve\x18\x05 \x03(\v2\x19.trivium.session.DeliveryR\areserve\x125\n" +
-	"\bcomplete\x18\x06 \x03(\v2\x19.trivium.session.DeliveryR\bcomplete\"\x81\x02\n" +
+	"\bcomplete\x18\x06 \x03(\v2\x19.trivium.session.DeliveryR\bcomplete\x12\x1a\n" +
+	"\bsequence\x18\a \x01(\x04R\bsequence\"\x81\x02\n" +
 	"\n" +
 	"GroupState\x12/\n" +
 	"\x05group\x18\x01 \x01(\v2\x19.trivium.session.LocationR\x05group\x12I\n" +

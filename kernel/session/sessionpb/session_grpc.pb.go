@@ -407,7 +407,6 @@ const (
 // PacketIDs runs at the leader of every data group. See placement.Group.FenceSession.
 type PacketIDsClient interface {
 	Fence(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*GroupState, error)
-	// Update must not be retried: the client may have reused a released packet ID.
 	Update(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 	Forget(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 }
@@ -457,7 +456,6 @@ func (c *packetIDsClient) Forget(ctx context.Context, in *PacketIDRequest, opts 
 // PacketIDs runs at the leader of every data group. See placement.Group.FenceSession.
 type PacketIDsServer interface {
 	Fence(context.Context, *PacketIDRequest) (*GroupState, error)
-	// Update must not be retried: the client may have reused a released packet ID.
 	Update(context.Context, *PacketIDRequest) (*kernelpb.Empty, error)
 	Forget(context.Context, *PacketIDRequest) (*kernelpb.Empty, error)
 }
