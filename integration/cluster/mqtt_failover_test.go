@@ -13,18 +13,20 @@ import (
 	"time"
 
 	"github.com/eclipse/paho.golang/paho"
+	"github.com/eclipse/paho.golang/paho/session/state"
 	mqtt311 "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// mqttSubscriber has a persistent session and never reconnects.
+// mqttSubscriber has a persistent session, which it resumes only if mayResume is set.
 type mqttSubscriber struct {
-	t      *testing.T
-	name   string
-	node   *harness.Node
-	doomed atomic.Bool // its node is killed
-	left   atomic.Bool // it is about to go
+	t         *testing.T
+	name      string
+	node      *harness.Node
+	doomed    atomic.Bool // its node is killed
+	left      atomic.Bool // it is about to go
+	mayResume atomic.Bool // a leader is killed, which may leave the outcome of a QoS 2 delivery unknown
 
 	mu    sync.Mutex
 	last  map[string]int          // by topic: the last number that has come
@@ -64,7 +66,7 @@ func (h *mqttSubscriber) record(topic string, payload []byte) {
 }
 
 func (h *mqttSubscriber) lost(reason any) {
-	if !h.doomed.Load() && !h.left.Load() {
+	if !h.doomed.Load() && !h.left.Load() && !h.mayResume.Load() {
 		h.t.Errorf("%s has lost its connection: %v", h.name, reason)
 	}
 }
@@ -80,8 +82,7 @@ func (h *mqttSubscriber) has(topic string, n int) {
 			return
 		}
 		if time.Now().After(until) {
-			h.t.Errorf("%s has %d of %d messages of %s", h.name, got, n, topic)
-			return
+			h.t.Fatalf("%s has %d of %d messages of %s", h.name, got, n, topic)
 		}
 	}
 }
@@ -90,26 +91,47 @@ func (h *mqttSubscriber) has(topic string, n int) {
 func subscribeV5(t *testing.T, n *harness.Node) *mqttSubscriber {
 	t.Helper()
 	h := newMQTTSubscriber(t, n, "v5")
-	conn, err := net.Dial("tcp", n.MQTT)
-	harness.Must(t, err)
-	c := paho.NewClient(paho.ClientConfig{
-		ClientID: h.name, Conn: conn, PacketTimeout: recoveryTimeout,
-		OnClientError:      func(err error) { h.lost(err) },
-		OnServerDisconnect: func(d *paho.Disconnect) { h.lost(fmt.Sprintf("0x%02x", d.ReasonCode)) },
-		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
-			h.record(p.Packet.Topic, p.Packet.Payload)
-			return true, nil
-		}},
-	})
-	forever := uint32(3600)
-	_, err = c.Connect(context.Background(), &paho.Connect{
-		ClientID: h.name, CleanStart: true, KeepAlive: 10, Properties: &paho.ConnectProperties{SessionExpiryInterval: &forever},
-		UsernameFlag: true, Username: harness.ClusterUser, PasswordFlag: true, Password: []byte(harness.ClusterPassword),
-	})
+	session := state.NewInMemory()
+	connect := func(clean bool) (*paho.Client, error) {
+		conn, err := net.Dial("tcp", n.MQTT)
+		if err != nil {
+			return nil, err
+		}
+		c := paho.NewClient(paho.ClientConfig{
+			ClientID: h.name, Conn: conn, PacketTimeout: recoveryTimeout, Session: session,
+			OnClientError:      func(err error) { h.lost(err) },
+			OnServerDisconnect: func(d *paho.Disconnect) { h.lost(fmt.Sprintf("0x%02x %s", d.ReasonCode, d.Properties.ReasonString)) },
+			OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
+				h.record(p.Packet.Topic, p.Packet.Payload)
+				return true, nil
+			}},
+		})
+		expiry := uint32(3600)
+		_, err = c.Connect(context.Background(), &paho.Connect{
+			ClientID: h.name, CleanStart: clean, KeepAlive: 10, Properties: &paho.ConnectProperties{SessionExpiryInterval: &expiry},
+			UsernameFlag: true, Username: harness.ClusterUser, PasswordFlag: true, Password: []byte(harness.ClusterPassword),
+		})
+		return c, err
+	}
+	c, err := connect(true)
 	harness.Must(t, err)
 	_, err = c.Subscribe(context.Background(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "work/#", QoS: 2}}})
 	harness.Must(t, err)
-	t.Cleanup(func() { h.left.Store(true); leave(c) })
+	var resuming sync.WaitGroup
+	resuming.Go(func() {
+		for ctx := t.Context(); ctx.Err() == nil; pause(ctx, retry) {
+			if isClosed(c.Done()) && h.mayResume.Load() {
+				if next, err := connect(false); err == nil {
+					c = next
+				}
+			}
+		}
+	})
+	t.Cleanup(func() {
+		h.left.Store(true)
+		resuming.Wait()
+		leave(c)
+	})
 	return h
 }
 
@@ -132,7 +154,7 @@ func done(t *testing.T, token mqtt311.Token) {
 func subscribe311(t *testing.T, n *harness.Node) *mqttSubscriber {
 	t.Helper()
 	h := newMQTTSubscriber(t, n, "v311")
-	o := options311(n, h.name).SetAutoReconnect(false)
+	o := options311(n, h.name).SetMaxReconnectInterval(200 * time.Millisecond)
 	o.SetConnectionLostHandler(func(_ mqtt311.Client, err error) { h.lost(err) })
 	c := mqtt311.NewClient(o)
 	done(t, c.Connect())
@@ -235,7 +257,7 @@ func (s *mqttPublisher) publishV5(ctx context.Context) {
 }
 
 // MQTT connections survive drains and leader transfers. Those on followers also survive
-// a leader crash if no publish is in flight. Acked messages arrive in order, and exactly
+// a leader crash if no publish or QoS 2 delivery is being committed. Acked messages arrive in order, and exactly
 // once with QoS 2.
 func TestMQTTSurvivesFailover(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -266,6 +288,7 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 	for range 2 {
 		leader, err := c.Leader(recoveryTimeout)
 		harness.Must(t, err)
+		t.Logf("draining node %d", leader.ID)
 		harness.Must(t, leader.Drain())
 		_, err = c.NextLeader(leader, recoveryTimeout)
 		harness.Must(t, err)
@@ -290,10 +313,12 @@ func TestMQTTSurvivesFailover(t *testing.T) {
 	}
 	for _, h := range subscribers {
 		h.doomed.Store(h.node == leader)
+		h.mayResume.Store(true)
 		h.mu.Lock()
 		h.loose = true
 		h.mu.Unlock()
 	}
+	t.Logf("killing node %d", leader.ID)
 	leader.Kill()
 	all()
 	stop()
