@@ -484,3 +484,34 @@ func TestResumeRepairsShareGroups(t *testing.T) {
 		t.Errorf("matched %d private and %d shared groups, want 1 each", private, shared)
 	}
 }
+
+// TestConcurrentAttachesShareCommits also checks that sessions without expiry leave no record.
+func TestConcurrentAttachesShareCommits(t *testing.T) {
+	b := open(t, t.TempDir())
+	c := connect(t, b)
+	sessions := make([]*session.Session, 300)
+	before := b.Node.WAL.Stats().Syncs
+	var wg sync.WaitGroup
+	for i := range sessions {
+		wg.Go(func() {
+			var err error
+			if sessions[i], _, err = c.AttachSession(soon(t), session.Request{ClientID: fmt.Sprint(i)}, nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if wg.Wait(); t.Failed() {
+		return
+	}
+	if n := b.Node.WAL.Stats().Syncs - before; n >= uint64(len(sessions)) {
+		t.Errorf("%d syncs for %d attaches, want fewer", n, len(sessions))
+	}
+	for _, s := range sessions {
+		wg.Go(s.Close)
+	}
+	wg.Wait()
+	until(t, "no session is stored", func() bool {
+		key, err := sessionStore(t, b).FirstKey([]byte("s/"), []byte("s/"))
+		return err == nil && key == nil
+	})
+}

@@ -21,10 +21,14 @@ import (
 const (
 	// maxOutbox limits the messages of one session that wait to be published.
 	maxOutbox = 32
+	// maxEnded limits the ended sessions of a tenant that are kept for their outbox.
+	maxEnded = 100_000
+	// maxBackoff limits the pause between attempts, in units of retryPause.
+	maxBackoff = 5
 	// confirmWait is how long a session stays locked for the outcome of a publish.
 	confirmWait = 3 * time.Second
 	// maxWillFailures limits the attempts for a will that a full queue or a limit refuses.
-	maxWillFailures = 250
+	maxWillFailures = 50
 )
 
 // Reasons of disconnected events that the kernel can detect itself. Adapters add their own.
@@ -101,17 +105,33 @@ func (r *record) flush(more ...placement.KV) error {
 	for e := r.entry; len(r.Outbox) > 0 && e.retryAt <= r.m.cfg.Now().UnixMilli(); {
 		msg := r.Outbox[0]
 		err := r.send(msg)
-		code := kernel.CodeOf(err)
-		if r.m.ctx.Err() == nil && !kernel.Unserved(err) && code != kernel.CodePressure && (code != kernel.CodeLimit || msg.Will == nil || e.failures >= maxWillFailures) {
+		if err == nil || !r.mayRetry(msg, err) {
 			r.dropMessage(err)
 			continue
 		}
 		if e.failures++; e.failures == 1 && r.m.ctx.Err() == nil {
 			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Bytes("topic", msg.Topic).Msg("failed to publish a will or presence event; will retry")
 		}
-		r.postpone()
+		r.postpone(time.Duration(min(e.failures, maxBackoff)) * retryPause)
 	}
 	return r.commit()
+}
+
+// mayRetry reports whether a message stays in the outbox after a failed publish.
+func (r *record) mayRetry(msg *sessionpb.Message, err error) bool {
+	r.m.mu.Lock()
+	ended := len(r.totals.entries) - int(r.totals.sessions)
+	r.m.mu.Unlock()
+	switch code := kernel.CodeOf(err); {
+	case r.m.ctx.Err() != nil: // the next leader decides
+		return true
+	case !r.exists() && ended > maxEnded:
+		return false
+	case code == kernel.CodeLimit:
+		return msg.Will != nil && r.entry.failures < maxWillFailures
+	default:
+		return kernel.Unserved(err) || code == kernel.CodePressure
+	}
 }
 
 // send publishes a message and waits for the outcome.

@@ -33,7 +33,7 @@ func (r *record) read() error {
 		err = decode(key, value, r.Session)
 	}
 	if r.failed = err != nil; r.failed {
-		r.postpone()
+		r.postpone(retryPause)
 	}
 	return err
 }
@@ -60,13 +60,14 @@ func (r *record) commit(more ...placement.KV) error {
 			r.dropMessage(err)
 		default:
 			r.failed = true
-			r.postpone()
+			r.postpone(retryPause)
 			return err
 		}
 	}
 }
 
-func (r *record) postpone() { r.entry.retryAt = r.m.cfg.Now().Add(retryPause).UnixMilli() }
+// postpone delays the session's background work.
+func (r *record) postpone(d time.Duration) { r.entry.retryAt = r.m.cfg.Now().Add(d).UnixMilli() }
 
 func (r *record) dropResumeState() { r.ResumeState, r.PacketIds = nil, nil }
 
@@ -204,7 +205,7 @@ func (r *record) settle() error {
 	if r.Ended {
 		var err error
 		if deletes, err = r.remove(); err != nil {
-			r.postpone()
+			r.postpone(retryPause)
 			return err
 		}
 	}
