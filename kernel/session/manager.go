@@ -53,13 +53,14 @@ type counts struct{ sessions, connected, subscriptions int32 }
 
 // entry is what the manager keeps in memory for a stored session.
 type entry struct {
-	mu        sync.Mutex    // held while the session changes
-	users     int32         // callers that hold or await mu; guarded by the manager's mutex
-	counted   counts        // its share of the tenant's totals
-	failures  int32         // of the oldest message in the outbox
-	retryAt   int64         // Unix milliseconds; no background work before
-	timer     *time.Timer   // nil without future work; guarded by the manager's mutex
-	takeovers *rate.Limiter // nil until the first takeover
+	mu        sync.Mutex        // held while the session changes
+	users     int32             // callers that hold or await mu; guarded by the manager's mutex
+	counted   counts            // its share of the tenant's totals
+	failures  int32             // of the oldest message in the outbox
+	retryAt   int64             // Unix milliseconds; no background work before
+	timer     *time.Timer       // nil without future work; guarded by the manager's mutex
+	takeovers *rate.Limiter     // nil until the first takeover
+	unsaved   map[string][]byte // writes that the disk had no space for; nil values delete
 }
 
 func startManager(s *Service, l *leader.Leader) {
@@ -216,6 +217,8 @@ func (r *record) unlock() {
 	at := r.nextWork(now)
 	if r.failed {
 		at = now
+	} else if save := now + savePause.Milliseconds(); len(e.unsaved) > 0 && (at == 0 || at > save) {
+		at = save
 	}
 	m.mu.Lock()
 	if !r.failed {

@@ -28,7 +28,7 @@ type record struct {
 func (r *record) read() error {
 	r.Session, r.dirty = &sessionpb.Session{}, false
 	key := r.key()
-	value, err := r.m.store.Get(key)
+	value, err := r.get(key)
 	if err == nil {
 		err = decode(key, value, r.Session)
 	}
@@ -40,7 +40,7 @@ func (r *record) read() error {
 
 // commit stores the record, if it has changed, together with more.
 func (r *record) commit(more ...placement.KV) error {
-	if !r.dirty && len(more) == 0 {
+	if !r.dirty && len(more)+len(r.entry.unsaved) == 0 {
 		return nil
 	}
 	for {
@@ -48,8 +48,7 @@ func (r *record) commit(more ...placement.KV) error {
 		if r.Epoch != 0 || len(r.Outbox) > 0 {
 			put = encode(put.Key, r.Session)
 		}
-		// The caller's context is not used, because the lock must be held until the outcome is known.
-		err := r.m.leader.Put(r.m.ctx, append(more, put))
+		err := r.put(append(more, put))
 		switch tooLarge := kernel.CodeOf(err) == kernel.CodeTooLarge; {
 		case err == nil:
 			r.dirty = false

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live"
@@ -20,6 +21,8 @@ const (
 	// joinAttempts limits how often a share group is created because it was deleted before the
 	// join.
 	joinAttempts = 3
+	// resumeSyncWait bounds the wait for other nodes to learn a resumed session's filters.
+	resumeSyncWait = time.Second
 )
 
 // Spec requests a subscription and names its receivers.
@@ -86,7 +89,7 @@ type change struct {
 // ($queue), CodeAccessRefused, CodeLocked, CodeLimit. If err is set (CodeFenced, CodeUnavailable,
 // CodeUnknown), the state of the subscriptions is unknown and the caller must detach.
 func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed, err error) {
-	if out, err = h.Resubscribe(ctx, specs); err != nil {
+	if out, err = h.subscribeAll(ctx, specs); err != nil {
 		return nil, err
 	}
 	for i := range specs {
@@ -97,9 +100,20 @@ func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed
 	return out, nil
 }
 
-// Resubscribe is Subscribe that does not wait for other nodes. It suits the subscriptions of
-// Resume, which are stored again only if their share groups are missing or no longer permitted.
+// Resubscribe is Subscribe for the subscriptions of Resume, which are stored again only if their
+// share groups are missing or no longer permitted. It waits only briefly for other nodes, because
+// clients often resume when one has failed.
 func (h *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
+	out, err := h.subscribeAll(ctx, specs)
+	if slices.ContainsFunc(out, func(s Subscribed) bool { return s.Err == nil && s.Consumer == nil }) {
+		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
+		defer cancel()
+		_ = h.s.cfg.Live.Sync(ctx) // a slow node learns the filters later
+	}
+	return out, err
+}
+
+func (h *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed, error) {
 	if err := h.lock(); err != nil {
 		return nil, err
 	}

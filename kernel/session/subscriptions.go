@@ -23,7 +23,7 @@ func (r *record) subscriptions() (list []*sessionpb.Subscription, err error) {
 	if r.Subscriptions == 0 {
 		return nil, nil
 	}
-	err = r.m.store.Iterate(r.subscriptionKey(nil), func(key, value []byte) error {
+	err = r.iterate(r.subscriptionKey(nil), func(key, value []byte) error {
 		list = append(list, &sessionpb.Subscription{})
 		return decode(key, value, list[len(list)-1])
 	})
@@ -35,7 +35,7 @@ func (r *record) lookup(subs []*sessionpb.Subscription) ([]*sessionpb.Subscripti
 	stored := make([]*sessionpb.Subscription, len(subs))
 	for i, sub := range subs {
 		key := r.subscriptionKey(sub.Filter)
-		value, err := r.m.store.Get(key)
+		value, err := r.get(key)
 		if value != nil {
 			stored[i] = &sessionpb.Subscription{}
 			err = decode(key, value, stored[i])
