@@ -2,8 +2,10 @@ package pressure
 
 import (
 	"context"
+	"net/http"
 	"testing"
 
+	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -121,5 +123,32 @@ func TestBlockedWorker(t *testing.T) {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
 		return q.Messages == 10
+	})
+}
+
+// An MQTT client with a clean session can drain a queue while the disk has no space for sessions.
+func TestMQTTDrainsFullDisk(t *testing.T) {
+	slow.Skip(t)
+	dir := smallVolume(t, "300m")
+	b := harness.Start(t, "--data", dir, "--disk-low", "48MiB")
+	p := newProducer(t, b.Addresses)
+	harness.Declare(t, p.ch, "q")
+	confirmed(t, p.publish(t, "q", []byte("m")))
+	empty := fill(t, dir, 20<<20)
+	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	got := make(chan string, 1)
+	c := b.DialMQTT(t, "drainer")
+	if tok := c.Subscribe("$queue/q", 1, func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) }); !tok.WaitTimeout(harness.Timeout) || tok.Error() != nil {
+		t.Fatalf("failed to subscribe: %v", tok.Error())
+	}
+	if m := harness.Receive(t, got); m != "m" {
+		t.Errorf("got message %q, want %q", m, "m")
+	}
+	empty()
+	harness.Wait(t, harness.Timeout, "the session is stored", func() bool {
+		res, err := http.Get("http://guest:guest@" + b.HTTP + "/api/mqtt/sessions/%2F/drainer")
+		harness.Must(t, err)
+		harness.Must(t, res.Body.Close())
+		return res.StatusCode == http.StatusOK
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )

@@ -22,11 +22,9 @@ func (r *record) put(puts []placement.KV) error {
 	e, size := r.entry, 0
 	var all []placement.KV
 	for key, value := range e.unsaved {
-		if !slices.ContainsFunc(puts, func(kv placement.KV) bool { return string(kv.Key) == key }) {
-			all = append(all, placement.KV{Key: []byte(key), Value: value})
-		}
+		all = append(all, placement.KV{Key: []byte(key), Value: value})
 	}
-	all = append(all, puts...)
+	all = append(all, puts...) // the last write of a key wins
 	// The caller's context is not used, because the lock must be held until the outcome is known.
 	err := r.m.leader.Put(r.m.ctx, all)
 	for _, kv := range all {
