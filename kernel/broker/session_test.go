@@ -503,7 +503,7 @@ func TestConcurrentAttachesShareCommits(t *testing.T) {
 	if wg.Wait(); t.Failed() {
 		return
 	}
-	if n := b.Node.WAL.Stats().Syncs - before; n >= uint64(len(sessions)) {
+	if n := b.Node.WAL.Stats().Syncs - before; n >= int64(len(sessions)) {
 		t.Errorf("%d syncs for %d attaches, want fewer", n, len(sessions))
 	}
 	for _, s := range sessions {
