@@ -59,7 +59,7 @@ func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
 	}
 }
 
-// A forwarded PUBREL must not overtake a duplicate PUBLISH, which would then be stored
+// A PUBREL must not overtake a duplicate PUBLISH, which would then be stored
 // again.
 func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
 	const topic, count = "work/far/2", 200
