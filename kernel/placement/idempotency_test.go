@@ -101,7 +101,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	want(5)
 	reopen(true)
 	must(t, g.UpdateSession(soon(t), s, 2, release)) // a delayed repeat
-	must(t, g.ForgetSession(soon(t), s, 1)) // too old
+	must(t, g.ForgetSession(soon(t), s, 1))          // too old
 	fence(s, 3, 1, "map[7:1 8:3]")
 	fence(s, 4, 4, "map[]") // a clean start
 	must(t, g.ForgetSession(soon(t), s, 4))
