@@ -9,6 +9,7 @@ Usage: cluster.py BIN [--runs N] [--seconds S]
 RabbitMQ 4.2 is installed with micromamba on first use.
 """
 import argparse
+import base64
 import os
 import shutil
 import subprocess
@@ -56,6 +57,14 @@ def find_leader(brokers):
                 return b
         time.sleep(0.1)
     sys.exit("no Trivium leader with three voters")
+
+
+def pin_queues(broker):
+    """Places new queues in data group 1, whose leader find_leader returns."""
+    url = "http://%s:%d/api/policies/%%2F/bench" % (HOST, broker.ports["http"])
+    headers = {"Content-Type": "application/json", "Authorization": "Basic " + base64.b64encode(b"guest:guest").decode()}
+    body = b'{"pattern": "", "definition": {"data-group": 1}}'
+    urllib.request.urlopen(urllib.request.Request(url, body, headers, method="PUT"), timeout=30).close()
 
 
 def rabbit_env(base, i):
@@ -132,6 +141,7 @@ def main():
             nodes.append(trivium(o.bin, base, i))
             nodes[-1].await_ready(os.path.join(base, "trivium-%d" % i))
         peer = start_rabbitmq_cluster(base)
+        pin_queues(find_leader(nodes))
         measure(o, nodes, peer)
     finally:
         for b in nodes + peer:
