@@ -82,7 +82,7 @@ func (a *testCluster) inject(n nemesis) {
 // verify stops the workload and checks its history and the replica checksums.
 func (a *testCluster) verify() {
 	a.t.Helper()
-	a.l.settle(60 * time.Second)
+	a.l.settle(recoveryTimeout)
 	a.l.check()
 	if err := a.c.SameChecksums(recoveryTimeout); err != nil {
 		a.t.Error(err)

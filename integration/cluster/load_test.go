@@ -166,13 +166,13 @@ func (l *load) start() {
 		publish(fmt.Sprint("kafka-producer-", i), l.produceKafka)
 		publish(fmt.Sprint("repeater-", i), l.publishOnce("", "once", l.once))
 		consume(fmt.Sprint("amqp-worker-", i), l.consumerAMQP(l.work, "work", "work"))
+		consume(fmt.Sprint("amqp-auditor-", i), l.consumerAMQP(l.work, "audit", "$share/audit/work"))
 		consume(fmt.Sprint("amqp-locker-", i), l.lock)
 		consume(fmt.Sprint("amqp-namer-", i), l.name)
 	}
 	publish("fan-repeater", l.publishOnce("amq.topic", fanKey, l.fan...))
 	publish("mqtt-publisher", l.publishMQTT)
 	consume("mqtt-worker", l.consumerMQTT(l.work, "work", "$queue/work"))
-	consume("amqp-auditor", l.consumerAMQP(l.work, "audit", "$share/audit/work"))
 	consume("amqp-once-worker", l.consumerAMQP(l.once, "once", "once"))
 	consume("amqp-event-worker", l.consumerAMQP(l.events, "events", "events"))
 	consume("mqtt-event-worker", l.consumerMQTT(l.events, "events", "$queue/events"))
@@ -234,31 +234,45 @@ func (c *client) payload() string {
 	return fmt.Sprintf("%s/%d/%d %s", c.name, c.epoch, c.seq, strings.Repeat("x", c.rng.IntN(300)))
 }
 
-// settle stops the publishers, and then the consumers once the backlog is empty.
+// settle stops the publishers, and then the consumers once the backlog is empty. A backlog that
+// does not shrink for timeout fails the test.
 func (l *load) settle(timeout time.Duration) {
 	l.t.Helper()
-	begin := time.Now()
 	l.stop()
 	l.publishers.Wait()
-	l.t.Logf("the publishers stopped after %.1f s", time.Since(begin).Seconds())
-	deadline := time.Now().Add(timeout)
 	for _, topic := range l.topics() {
 		for _, group := range groups[topic.Name] {
-			left, begin := topic.Undelivered(group), time.Now()
-			backlog := len(left)
-			for len(left) > 0 && time.Now().Before(deadline) {
-				pause(context.Background(), 50*time.Millisecond)
-				left = topic.Undelivered(group)
+			left := topic.Undelivered(group)
+			for shrunk := time.Now(); len(left) > 0 && time.Since(shrunk) < timeout; {
+				pause(context.Background(), 200*time.Millisecond)
+				before := len(left)
+				if left = topic.Undelivered(group); len(left) < before {
+					shrunk = time.Now()
+				}
 			}
 			if len(left) > 0 {
-				l.t.Errorf("%s: group %s has not got %d confirmed messages, e.g. %.60q", topic.Name, group, len(left), left[0])
-			} else if took := time.Since(begin); took > slowClient {
-				l.t.Logf("%s: group %s took %.1f s for a backlog of %d", topic.Name, group, took.Seconds(), backlog)
+				l.t.Errorf("%s: group %s has not got %d confirmed messages", topic.Name, group, len(left))
+				l.describe(topic, group, left)
 			}
 		}
 	}
 	l.end()
 	l.consumers.Wait()
+}
+
+// describe logs the history of some messages that a group has not accepted, and the state of the
+// topic's queues.
+func (l *load) describe(topic *history.Topic, group string, left []string) {
+	for _, payload := range left[:min(len(left), 10)] {
+		l.t.Logf("%s: group %s lacks %s: %s", topic.Name, group, idOf(payload), topic.Describe(payload))
+	}
+	var queues []map[string]any
+	_ = l.nodes()[0].Get("/api/queues", &queues) // only for the log
+	for _, q := range queues {
+		if name := fmt.Sprint(q["name"]); strings.HasSuffix(name, topic.Name) {
+			l.t.Logf("%s: leader %v, %v ready, %v unacked, %v consumers", name, q["leader"], q["messages_ready"], q["messages_unacknowledged"], q["consumers"])
+		}
+	}
 }
 
 // check replays the logs over Kafka and judges the histories.

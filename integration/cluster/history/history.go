@@ -3,6 +3,8 @@
 package history
 
 import (
+	"fmt"
+	"strings"
 	"sync"
 	"time"
 )
@@ -168,6 +170,21 @@ func (t *Topic) Undelivered(group string) (payloads []string) {
 		}
 	}
 	return payloads
+}
+
+// Describe lists the attempts and deliveries of a payload.
+func (t *Topic) Describe(payload string) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var events []string
+	m := t.message(payload)
+	for _, a := range m.attempts {
+		events = append(events, fmt.Sprintf("published at %s (confirmed: %v)", clock(a.Begin), a.Outcome == OK))
+	}
+	for _, h := range m.held {
+		events = append(events, fmt.Sprintf("delivered to %s at %s (accepted: %v)", h.Member, clock(h.Begin), !h.Settled.IsZero()))
+	}
+	return strings.Join(events, "; ")
 }
 
 // confirmed returns the first attempt that was confirmed.
