@@ -146,3 +146,27 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 		})
 	}
 }
+
+// Replicas whose records are in segments move to new nodes, which keep all records after the
+// original nodes have been removed.
+func TestReplicasMoveWithSegments(t *testing.T) {
+	a := newBulkCluster(t, behind)
+	first := a.c.Nodes[:3:3]
+	harness.Wait(t, recoveryTimeout, "records are flushed to segments", func() bool { return len(files(t, first[0], ".seg")) > 0 })
+	for range first {
+		a.c.Add()
+	}
+	for _, n := range first {
+		a.waitHealthy()
+		harness.Wait(t, 4*recoveryTimeout, fmt.Sprintf("node %d is removed", n.ID), func() bool {
+			_ = a.c.Nodes[5].RemoveNode(n) // it fails while the move takes long, and after it
+			s, err := a.c.Nodes[5].Status()
+			return err == nil && !slices.ContainsFunc(s.Nodes, func(m harness.StatusNode) bool { return m.Name == strconv.Itoa(n.ID) })
+		})
+		n.Kill()
+		n.Removed = true
+	}
+	a.waitHealthy()
+	readBulk(t, a.c.Nodes[5], behind)
+	a.must(a.c.SameChecksums(recoveryTimeout), "compare the replicas")
+}

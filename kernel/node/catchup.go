@@ -15,10 +15,7 @@ const (
 	catchUpTimeout = 5 * time.Second
 )
 
-var (
-	errCatchingUp   = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is still catching up with the catalog; its user list may be incomplete")
-	errStaleCatalog = kernel.Errorf(kernel.CodeUnavailable, "", "", "wrong user name or password according to this node's catalog, which may be stale because the cluster has no leader")
-)
+var errCatchingUp = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is still catching up with the catalog; its user list may be incomplete")
 
 // catchUp waits until the local catalog has applied everything committed before the node
 // started.
@@ -65,12 +62,4 @@ func (n *Node) AwaitCaughtUp(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	return errCatchingUp
-}
-
-// CheckStale returns an error if the local user list may be stale.
-func (n *Node) CheckStale() error {
-	if _, leader := n.Catalog.Raft().Leader(); leader == "" {
-		return errStaleCatalog
-	}
-	return n.CaughtUp()
 }

@@ -22,19 +22,6 @@ func (g *Group) Leader() (isLeader bool, leaderID string) {
 	return false, string(id)
 }
 
-// Follows returns the leader's ID if this node has heard from it within half a heartbeat
-// timeout, and "" otherwise or if this node leads. Leader, in contrast, keeps naming a
-// dead leader for one to two full timeouts.
-func (g *Group) Follows() string {
-	r := g.raft.Load()
-	heard := r.LastContact() // read first, so that the contact is with this leader or an earlier one
-	_, id := r.LeaderWithID()
-	if string(id) == g.cfg.NodeID || time.Since(heard) > g.cfg.Timing.Heartbeat/2 {
-		return ""
-	}
-	return string(id)
-}
-
 // Leadership returns the last value passed to Watch.
 func (g *Group) Leadership() Leadership { return *g.leadership.Load() }
 

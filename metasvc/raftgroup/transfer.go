@@ -22,9 +22,6 @@ var (
 // pollsPerTimeout is how often per heartbeat timeout awaitFit checks the followers.
 const pollsPerTimeout = 50
 
-// TransferLeadership is like TransferLeadershipTo but picks the voter.
-func (g *Group) TransferLeadership(ctx context.Context) error { return g.transfer(ctx, g.voters()) }
-
 // TransferLeadershipTo transfers leadership to the given voter and returns when this node
 // no longer leads. Proposals fail with ErrNotApplied meanwhile. If the voter is not
 // keeping up within a heartbeat timeout, it returns ErrNotApplied without starting a

@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -197,3 +198,6 @@ func TestTransferToStalledFollower(t *testing.T) {
 		})
 	}
 }
+
+// TransferLeadership is like TransferLeadershipTo but picks the voter.
+func (g *Group) TransferLeadership(ctx context.Context) error { return g.transfer(ctx, g.voters()) }
