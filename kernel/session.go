@@ -1,10 +1,6 @@
 package kernel
 
-import (
-	"slices"
-	"strings"
-	"time"
-)
+import "time"
 
 // SessionForever is the expiry of a session that never expires.
 const SessionForever = time.Duration(1<<63 - 1)
@@ -16,16 +12,6 @@ type Subscription struct {
 	// Options are kept for the adapter: bits it defines, and an identifier.
 	Options    byte
 	Identifier uint32
-}
-
-// SessionState is the stored state of an MQTT session.
-type SessionState struct {
-	ClientID      string
-	Expiry        time.Duration // after the connection ends; SessionForever = never
-	Subscriptions []Subscription
-	// ExpiresAt is when a detached session is deleted. It is zero if the session is attached
-	// or never expires.
-	ExpiresAt time.Time
 }
 
 // Retained is an MQTT retained message.
@@ -47,16 +33,4 @@ type Will struct {
 	Delay time.Duration
 	// Retain also stores the will as a retained message.
 	Retain bool
-}
-
-// Clone returns a copy that shares nothing with w.
-func (w *Will) Clone() Will {
-	c := *w
-	c.Topic = strings.Clone(w.Topic)
-	c.Record.Key, c.Record.Value = slices.Clone(w.Record.Key), slices.Clone(w.Record.Value)
-	c.Record.Headers = nil // nil when empty, as after decoding
-	for _, h := range w.Record.Headers {
-		c.Record.Headers = append(c.Record.Headers, Header{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)})
-	}
-	return c
 }

@@ -10,11 +10,11 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	front "github.com/trivium-mq/trivium/protocols/amqp"
 )
 
-// failoverNode restarts the broker behind a running AMQP server.
+// failoverNode is an AMQP server on a node that gains and loses leadership.
 type failoverNode struct {
 	*harness.FailoverNode
 	t    *testing.T
@@ -24,8 +24,8 @@ type failoverNode struct {
 func newFailoverNode(t *testing.T) *failoverNode {
 	t.Helper()
 	s := &failoverNode{t: t}
-	s.FailoverNode, s.addr = harness.NewFailoverNode(t, func(door *edge.Edge) harness.Server {
-		return front.NewServer(front.Config{Edge: door, Logger: zerolog.Nop(), BlockedBuffer: 64 << 10})
+	s.FailoverNode, s.addr = harness.NewFailoverNode(t, func(b *broker.Broker) harness.Server {
+		return front.NewServer(front.Config{Broker: b, Logger: zerolog.Nop(), BlockedBuffer: 64 << 10})
 	})
 	return s
 }
@@ -126,7 +126,7 @@ func TestAMQPWithoutLeader(t *testing.T) {
 	ch, other := channel(t, c), channel(t, s.dial())
 	harness.Declare(t, ch, "q")
 	harness.Must(t, ch.Confirm(false))
-	s.StepDown()
+	s.LoseQuorum()
 	confirm, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{Body: []byte("1")})
 	harness.Must(t, err)
 	if b := <-blocked; !b.Active || b.Reason != "low on nodes" {
@@ -137,7 +137,7 @@ func TestAMQPWithoutLeader(t *testing.T) {
 		_, err := other.QueueDeclare("later", true, false, false, false, nil)
 		declared <- err
 	}()
-	s.Lead()
+	s.RestoreQuorum()
 	if !confirm.Wait() {
 		t.Error("the publish was refused")
 	}

@@ -6,8 +6,7 @@ import (
 	"sync"
 )
 
-// maxPendingHandshakes limits the connections that have not completed their hello. It is
-// large because client tunnels arrive in bursts.
+// maxPendingHandshakes limits the connections that have not completed their hello.
 const maxPendingHandshakes = 1024
 
 // pendingHandshakes tracks the connections that have not completed their hello. Anyone who
