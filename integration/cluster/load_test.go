@@ -47,6 +47,7 @@ type load struct {
 	exact   []*history.Topic
 	objects *history.Objects
 	locks   *locks
+	outages []history.Period // only the test's goroutine uses it
 
 	consumers  sync.WaitGroup
 	publishers sync.WaitGroup
@@ -285,7 +286,7 @@ func (l *load) check() {
 			continue
 		}
 		topic.Replayed(log)
-		found := topic.Check(history.Rules{Grace: grace, Once: topic != l.work})
+		found := topic.Check(history.Rules{Grace: grace, Outages: l.outages, Once: topic != l.work})
 		kinds := map[string]int{}
 		for _, v := range found {
 			if kinds[v.Kind]++; kinds[v.Kind] <= 5 {

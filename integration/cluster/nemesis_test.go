@@ -8,6 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/integration/cluster/history"
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
@@ -95,6 +96,9 @@ var networkFaults = []nemesis{
 // kill kills nodes at once and starts them again after a while.
 func (a *testCluster) kill(nodes ...*harness.Node) {
 	nodes = slices.Compact(nodes)
+	if 2*len(nodes) > len(a.nodes()) {
+		defer a.noteOutage(time.Now())
+	}
 	var all sync.WaitGroup
 	for _, n := range nodes {
 		all.Go(n.Kill)
@@ -102,6 +106,13 @@ func (a *testCluster) kill(nodes ...*harness.Node) {
 	all.Wait()
 	a.hold(2 * time.Second)
 	a.must(a.c.RunAll(nodes...), "start after a kill")
+}
+
+// noteOutage records that a node may not have reached a quorum from begin until now.
+func (a *testCluster) noteOutage(begin time.Time) {
+	if a.l != nil {
+		a.l.outages = append(a.l.outages, history.Period{Begin: begin, End: time.Now()})
+	}
 }
 
 // roll stops and starts the nodes in turn, as for an upgrade.
@@ -136,16 +147,22 @@ func (a *testCluster) drain() {
 
 // links applies link faults for a while and checks that the served nodes stay available.
 func (a *testCluster) links(link func(from, to int) harness.Link, served ...*harness.Node) {
+	begin, cut := time.Now(), false
 	for _, from := range a.nodes() {
 		for _, to := range a.nodes() {
 			if from != to {
-				a.c.Net.Set(from.ID, to.ID, link(from.ID, to.ID))
+				l := link(from.ID, to.ID)
+				a.c.Net.Set(from.ID, to.ID, l)
+				cut = cut || l.Cut
 			}
 		}
 	}
 	a.hold(5 * time.Second)
 	a.waitAllGroups(served)
 	a.c.Net.Heal()
+	if cut {
+		a.noteOutage(begin)
+	}
 }
 
 // waitAllGroups waits until a publish to every data group is confirmed through each node.

@@ -13,9 +13,27 @@ type Rules struct {
 	// acked or in-flight message must not be redelivered.
 	Grace time.Duration
 
+	// Outages are the periods, in order, in which a node could not reach a quorum. Connections
+	// outlast them although acks cannot be committed, so they do not count towards an ack's Grace.
+	Outages []Period
+
 	// Once says that producers are idempotent: a message is in the log once at
 	// most, whatever its outcomes.
 	Once bool
+}
+
+// Period is an interval of time.
+type Period struct{ Begin, End time.Time }
+
+// committed returns when an ack that was sent at the given time must be durable.
+func (r Rules) committed(sent time.Time) time.Time {
+	by := sent.Add(r.Grace)
+	for _, o := range r.Outages {
+		if o.End.After(sent) && o.Begin.Before(by) {
+			by = by.Add(min(o.End.Sub(o.Begin), o.End.Sub(sent)))
+		}
+	}
+	return by
 }
 
 // Violation is something that was promised not to happen.
@@ -114,7 +132,7 @@ func (c *checker) pair(payload string, a, b *Holding) {
 		alive = time.Now()
 	}
 	if !a.Settled.IsZero() {
-		if sure := a.Settled.Add(c.rules.Grace); alive.After(sure) && b.Begin.After(sure) {
+		if sure := c.rules.committed(a.Settled); alive.After(sure) && b.Begin.After(sure) {
 			c.add("again", payload, "%s: settled by %s at %s, delivered to %s at %s",
 				a.Group, a.Member, clock(a.Settled), b.Member, clock(b.Begin))
 		}
