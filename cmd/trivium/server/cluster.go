@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"net"
 	"strconv"
 
@@ -19,16 +20,17 @@ func (n *process) cluster(multiNode bool) node.Cluster {
 }
 
 // advertisedListeners returns the client addresses that other nodes advertise for this
-// node, by listener name. A wildcard listener uses the host of cluster.advertise.
+// node, by listener name. A wildcard listener uses the host at which other nodes reach this one.
 func (n *process) advertisedListeners() map[string]string {
 	out := map[string]string{}
+	peerAddress := cmp.Or(n.config.Cluster.Advertise, string(n.config.Cluster.Listen))
 	for _, f := range n.bound {
 		host, port, err := net.SplitHostPort(f.l.Addr().String())
 		if err != nil {
 			continue
 		}
 		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-			if host, _, err = net.SplitHostPort(n.config.Cluster.Advertise); err != nil {
+			if host, _, err = net.SplitHostPort(peerAddress); err != nil {
 				continue // no routable address is known
 			}
 		}
