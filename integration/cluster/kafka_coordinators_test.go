@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -100,6 +101,30 @@ func TestKafkaCoordinators(t *testing.T) {
 				t.Errorf("node %d: %s has committed %d, not %d", n.ID, group, offset, 100+i)
 			}
 		}
+	}
+}
+
+// The coordinator's audit entry has the client's address, whichever node the client asked.
+func TestKafkaForwardedDeletionIsAudited(t *testing.T) {
+	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
+	id := k.topic(k.c.Nodes[0], "t", 1)
+	via := k.others(k.coordinator("g"))[0]
+	harness.Must(t, kerr.ErrorForCode(k.commitAt(via, "g", "t", id, 1)))
+	resp := askKafka[*kmsg.DeleteGroupsResponse](k, via, &kmsg.DeleteGroupsRequest{Groups: []string{"g"}})
+	harness.Must(t, kerr.ErrorForCode(resp.Groups[0].ErrorCode))
+	var entry string
+	harness.Wait(t, harness.Timeout, "the audit entry", func() bool {
+		for _, n := range k.c.Nodes {
+			for line := range strings.Lines(n.Output()) {
+				if strings.Contains(line, "group.delete") {
+					entry = line
+				}
+			}
+		}
+		return entry != ""
+	})
+	if !strings.Contains(entry, "peer=127.") {
+		t.Errorf("audit entry %q lacks the client's address", entry)
 	}
 }
 

@@ -51,8 +51,8 @@ func (b *Broker) Operate(id kernel.Identity, info kernel.ConnectionInfo) (*Conn,
 
 // Proxy returns a Conn for one request of a client of another node. It checks permissions, but is
 // not listed and counts against no quota. It must not be closed, so it cannot own anything.
-func (b *Broker) Proxy(id kernel.Identity, protocol kernel.Protocol) (*Conn, error) {
-	client, err := b.Topology.NewClient(id, kernel.ConnectionInfo{Protocol: protocol}, 0, false)
+func (b *Broker) Proxy(id kernel.Identity, info kernel.ConnectionInfo) (*Conn, error) {
+	client, err := b.Topology.NewClient(id, info, 0, false)
 	if err != nil {
 		return nil, err
 	}

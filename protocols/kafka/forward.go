@@ -2,6 +2,8 @@ package kafka
 
 import (
 	"context"
+	"net"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -36,6 +38,15 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 		r.sendRaw(response)
 	}
 	return err == nil
+}
+
+// hostAddr returns the address in a result of remoteHost, or nil if it is not an IP address.
+func hostAddr(host string) net.Addr {
+	text, zone, _ := strings.Cut(strings.TrimPrefix(host, "/"), "%")
+	if ip := net.ParseIP(text); ip != nil {
+		return &net.IPAddr{IP: ip, Zone: zone}
+	}
+	return nil
 }
 
 // handleForwarded implements consumergroup.Handler. The response includes its header.

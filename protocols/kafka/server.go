@@ -126,7 +126,7 @@ func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
 	}
 	b.ConsumerGroups.SetGroupSize(s.groupSize)
 	b.ConsumerGroups.SetHandler(func(ctx context.Context, id kernel.Identity, host string, frame []byte) ([]byte, error) {
-		c, err := b.Proxy(id, protocol)
+		c, err := b.Proxy(id, kernel.ConnectionInfo{Protocol: protocol, Remote: hostAddr(host)})
 		if err != nil {
 			return nil, err
 		}
