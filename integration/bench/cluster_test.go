@@ -128,7 +128,8 @@ func failoverPause(b *testing.B, c *harness.Cluster, kill bool) (longest time.Du
 	return longest
 }
 
-// BenchmarkSixNodes publishes to and then drains one queue through each of six nodes.
+// BenchmarkSixNodes publishes to and consumes from one queue in each of six data groups, through
+// a node that does not lead the group, as most clients of a large cluster do.
 // It reports the largest share of the stored bytes and of the CPU time
 // that one node has, and the cluster's CPU time per message.
 func BenchmarkSixNodes(b *testing.B) {
@@ -141,10 +142,13 @@ func BenchmarkSixNodes(b *testing.B) {
 		harness.Must(b, n.Put(fmt.Sprint("/api/policies/%2F/q", i), fmt.Sprintf(`{"pattern":"^q%d$","definition":{"data-group":%d}}`, i, i+1)))
 		cpu[i] = -cpuSeconds(b, n)
 	}
-	const each = 2_000_000
+	const each = 1_000_000
 	for b.Loop() {
 		var clients errgroup.Group
-		for i, n := range c.Nodes {
+		for i := range nodes {
+			leader, err := c.GroupLeader(uint32(i+1), clusterTimeout)
+			harness.Must(b, err)
+			n := c.Nodes[leader.ID%nodes]
 			clients.Go(func() error {
 				out, err := exec.Command(harness.Binary(b), "bench", "amqp-confirm", "--json", "--target", n.AMQP,
 					"--name", fmt.Sprint("q", i), "--messages", strconv.Itoa(each)).Output()

@@ -123,12 +123,6 @@ func (a *testCluster) queueGroup(name string) uint32 {
 	return a.locate((*harness.Node).QueueGroup, name)
 }
 
-// topicGroup returns the data group of a topic.
-func (a *testCluster) topicGroup(name string) uint32 {
-	a.t.Helper()
-	return a.locate((*harness.Node).TopicGroup, name)
-}
-
 // locate asks the nodes in turn, because some may be down.
 func (a *testCluster) locate(ask func(*harness.Node, string) (uint32, error), name string) (group uint32) {
 	a.t.Helper()

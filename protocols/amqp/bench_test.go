@@ -13,8 +13,6 @@ import (
 // nullPublisher accepts all publishes and confirms them in batches, so that benchmarks
 // measure only this package.
 type nullPublisher struct {
-	publisher // nil: unimplemented methods panic
-
 	done kernel.Completion
 	n    int
 }

@@ -254,9 +254,8 @@ func (l *fakeClient) Publisher(done kernel.Completion) publisher {
 }
 
 type fakePublisher struct {
-	publisher // nil: unimplemented methods panic
-	n         *fakeNode
-	done      kernel.Completion
+	n    *fakeNode
+	done kernel.Completion
 }
 
 func (p *fakePublisher) Close() {}
