@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -55,6 +56,9 @@ func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, re
 // lookUpGroup is find for the leader's own state. It does not wait for a deletion in progress.
 func (l *Leader) lookUpGroup(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (*shareGroup, error) {
 	info, err := l.find(ctx, topic, name, revision)
+	if err == nil {
+		err = l.awaitLease(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -64,6 +68,24 @@ func (l *Leader) lookUpGroup(ctx context.Context, topic kernel.TopicID, name str
 		return g, nil
 	}
 	return nil, noQueue(info.Spec.Address)
+}
+
+// leasePoll is how often a request checks whether a lapsed lease was renewed.
+const leasePoll = 5 * time.Millisecond
+
+// awaitLease waits until this node is certainly the only leader. One that was replaced without
+// noticing, for example during a slow fsync, would otherwise admit a second exclusive consumer.
+func (l *Leader) awaitLease(ctx context.Context) error {
+	for !l.store.HasLease() {
+		select {
+		case <-time.After(leasePoll):
+		case <-ctx.Done():
+			return rpc.ErrNotLeader
+		case <-l.ctx.Done():
+			return rpc.ErrNotLeader
+		}
+	}
+	return nil
 }
 
 // track returns the state of a share group, or nil if the store does not have it. l.mu is held.

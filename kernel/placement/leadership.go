@@ -154,6 +154,12 @@ func (s *shard) hasLease() bool {
 	return !lapsed
 }
 
+// HasLease reports whether this node is certainly the only leader. It is safe for concurrent use.
+func (g *Group) HasLease() bool {
+	lease := g.shards[0].lease
+	return lease == nil || g.clock.mono() < lease()
+}
+
 // PauseDelivery stops or resumes all deliveries; the end of the term also resumes them. Consumers
 // stay and their acks are processed. Pausing proposes exact delivery marks, so that the next
 // leader does not mark undelivered records as redelivered.
