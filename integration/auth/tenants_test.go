@@ -92,8 +92,10 @@ func TestTenantIsolation(t *testing.T) {
 	if m := within(t, first.messages, "the retained message"); string(m.Payload) != "at one" || !m.Retain {
 		t.Errorf("%s is retained", m.Payload)
 	}
-	must(t, first.Disconnect(&paho.Disconnect{}))
-	must(t, second.Disconnect(&paho.Disconnect{}))
+	for _, c := range []*mqtt5{first, second} {
+		subscribe5(t, c, "unused", 0) // the round trip ensures that the broker has read the acks
+		must(t, c.Disconnect(&paho.Disconnect{}))
+	}
 
 	n.stop()
 	n = start(t, dir)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -275,5 +276,26 @@ func TestRedeliveryFromUnresponsiveNode(t *testing.T) {
 		}
 	case <-time.After(grace - 3*time.Second):
 		t.Error("message was not redelivered")
+	}
+}
+
+// A leader that was replaced during a slow fsync does not admit a second exclusive consumer.
+func TestReplacedLeaderAdmitsNoExclusiveConsumer(t *testing.T) {
+	requireNemeses(t)
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Faults: true})}
+	a.waitHealthy()
+	old := a.leader()
+	late, holder := dialLongHeartbeat(t, old), dialLongHeartbeat(t, a.others(old)[0])
+	harness.Declare(t, holder.ch, "lock")
+	harness.Must(t, old.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 8 * time.Second, Times: 1}))
+	harness.Must(t, holder.ch.Publish("", "lock", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent}))
+	harness.Wait(t, recoveryTimeout, "another node leads the queue", func() bool {
+		var q struct{ Leader string }
+		return a.others(old)[0].Get("/api/queues/%2F/lock", &q) == nil && q.Leader != "" && !strings.HasSuffix(q.Leader, fmt.Sprint(old.ID))
+	})
+	_, err := holder.ch.Consume("lock", "", false, true, false, false, nil)
+	harness.Must(t, err)
+	if _, err := late.ch.Consume("lock", "", false, true, false, false, nil); !answered(err, amqp.AccessRefused) {
+		t.Errorf("second exclusive consumer, on the former leader: got %v, want 403", err)
 	}
 }
