@@ -186,8 +186,15 @@ func (n *Node) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
 
 // verify implements transport.MuxConfig.Verify.
 func (n *Node) verify(ctx context.Context, c net.Conn, h transport.Hello, who Identity, refused *Refusal) error {
-	if err := n.checkPeerCert(c, who.Node); err != nil || refused != nil {
+	if err := n.checkPeerCert(c, who.Node); err != nil {
 		return err
+	}
+	if refused != nil {
+		// A directory from before the first peer cache sends no heartbeats, so only Raft is told.
+		if h.Kind == transport.KindGroup && refused.Code == transport.CodeRolledBack {
+			n.expel(refused)
+		}
+		return nil
 	}
 	if err := checkRaftID(who); err != nil {
 		return err
