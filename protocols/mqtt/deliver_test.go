@@ -42,7 +42,9 @@ func (p *peer) puback(m wire.Message, code wire.Code) {
 	p.send(wire.AppendAck(nil, wire.Puback, p.version, m.ID, code))
 }
 
-func TestDeliverAndSettle(t *testing.T) {
+func TestDeliverAndSettle(t *testing.T) { synctest.Test(t, testDeliverAndSettle) }
+
+func testDeliverAndSettle(t *testing.T) {
 	r := newRig(t, Limits{})
 	p := r.durable("a", 10)
 	if codes := p.subscribe(wire.Filter{Name: "t", QoS: 1}); !slices.Equal(codes, []byte{1}) {
@@ -67,6 +69,7 @@ func TestDeliverAndSettle(t *testing.T) {
 		}
 		acks = wire.AppendAck(acks, wire.Puback, wire.V5, msg.ID, code)
 	}
+	synctest.Wait() // otherwise the writer may grant credit for only some of the acks
 	p.send(acks)
 	m.wait(t, "all is settled", func() bool { return len(m.settled) == 3 })
 	want := []settlement{{first: 40, last: 44}, {first: 45, last: 45, reject: true}, {first: 46, last: 49}}

@@ -36,9 +36,9 @@ func TestResumeStateRoundTrip(t *testing.T) {
 
 // TestResumeStateIsBounded checks that deliveries beyond the size limit are left out.
 func TestResumeStateIsBounded(t *testing.T) {
-	k := &resumeState{}
+	k, filter := &resumeState{}, strings.Repeat("x", 60_000)
 	for i := range maxInFlight {
-		k.slots = append(k.slots, savedSlot{slot{id: uint16(i + 1), qos: 1}, strings.Repeat("x", 60_000)})
+		k.slots = append(k.slots, savedSlot{slot{id: uint16(i + 1), qos: 1}, filter})
 		k.retained = append(k.retained, savedRetained{savedSlot{slot{id: uint16(i + 1), qos: 1}, "f"}, retainedRef{strings.Repeat("y", 100), 1, ""}, 0})
 	}
 	const limit = 1 << 20

@@ -201,10 +201,13 @@ func (e *endless) Next(max, bytes int, _ func(int) bool) ([]kernel.Retained, boo
 
 // TestRetainedBackPressure checks that a client that does not read blocks no one and has a
 // small backlog.
-func TestRetainedBackPressure(t *testing.T) {
+func TestRetainedBackPressure(t *testing.T) { synctest.Test(t, testRetainedBackPressure) }
+
+func testRetainedBackPressure(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("c"))
 	p.subscribe(wire.Filter{Name: "t", QoS: 0})
+	synctest.Wait() // SUBACK is sent before the subscriber is added
 	r.srv.mu.Lock()
 	var c *conn
 	for c = range r.srv.open {
