@@ -288,7 +288,7 @@ func TestReplacedLeaderAdmitsNoExclusiveConsumer(t *testing.T) {
 	late, holder := dialLongHeartbeat(t, old), dialLongHeartbeat(t, a.others(old)[0])
 	harness.Declare(t, holder.ch, "lock")
 	harness.Must(t, old.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 8 * time.Second, Times: 1}))
-	harness.Must(t, holder.ch.Publish("", "lock", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent}))
+	harness.Must(t, dialLongHeartbeat(t, a.others(old)[1]).ch.Publish("", "lock", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent}))
 	harness.Wait(t, recoveryTimeout, "another node leads the queue", func() bool {
 		var q struct{ Leader string }
 		return a.others(old)[0].Get("/api/queues/%2F/lock", &q) == nil && q.Leader != "" && !strings.HasSuffix(q.Leader, fmt.Sprint(old.ID))

@@ -349,8 +349,8 @@ func TestResume(t *testing.T) {
 	if !a.SessionPresent {
 		t.Fatal("session not present")
 	}
-	m = r.consumer("a", "t")
 	p.wantPublish("0", 1, 1, true)
+	m = r.consumer("a", "t")       // CONNACK precedes the new consumer; the first resend follows it
 	p.wantPublish("1", 2, 2, true) // two more hold PUBRELs: the window is full
 	p.wantAck(wire.Pubrel, 4, wire.Success)
 	p.wantAck(wire.Pubrel, 77, wire.Success)
