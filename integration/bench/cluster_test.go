@@ -5,12 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -130,19 +129,19 @@ func failoverPause(b *testing.B, c *harness.Cluster, kill bool) (longest time.Du
 
 // BenchmarkSixNodes publishes to and consumes from one queue in each of six data groups, through
 // a node that does not lead the group, as most clients of a large cluster do.
-// It reports the largest share of the stored bytes and of the CPU time
+// It reports the largest share of the bytes written to disk and of the CPU time
 // that one node has, and the cluster's CPU time per message.
 func BenchmarkSixNodes(b *testing.B) {
 	const nodes = 6
 	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: nodes, Guest: true})
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
-	cpu, messages := make([]float64, nodes), 0
+	cpu, stored := make([]float64, nodes), make([]float64, nodes)
+	var messages atomic.Int64
 	for i, n := range c.Nodes {
 		// Nodes that declare at the same time may choose the same group.
 		harness.Must(b, n.Put(fmt.Sprint("/api/policies/%2F/q", i), fmt.Sprintf(`{"pattern":"^q%d$","definition":{"data-group":%d}}`, i, i+1)))
-		cpu[i] = -cpuSeconds(b, n)
+		cpu[i], stored[i] = -cpuSeconds(b, n), -writtenBytes(b, n)
 	}
-	const each = 1_000_000
 	for b.Loop() {
 		var clients errgroup.Group
 		for i := range nodes {
@@ -151,31 +150,30 @@ func BenchmarkSixNodes(b *testing.B) {
 			n := c.Nodes[leader.ID%nodes]
 			clients.Go(func() error {
 				out, err := exec.Command(harness.Binary(b), "bench", "amqp-confirm", "--json", "--target", n.AMQP,
-					"--name", fmt.Sprint("q", i), "--messages", strconv.Itoa(each)).Output()
+					"--name", fmt.Sprint("q", i), "--duration", "10s").Output()
 				var result struct{ Confirmed, Lost int }
 				if err == nil {
 					err = json.Unmarshal(out, &result)
 				}
-				if err != nil || result.Confirmed != each || result.Lost > 0 {
+				if err != nil || result.Confirmed == 0 || result.Lost > 0 {
 					return fmt.Errorf("load on node %d: %v: %s", n.ID, err, out)
 				}
+				messages.Add(int64(result.Confirmed))
 				return nil
 			})
 		}
 		harness.Must(b, clients.Wait())
-		messages += nodes * each
 	}
-	stored := make([]float64, nodes)
 	for i, n := range c.Nodes {
 		cpu[i] += cpuSeconds(b, n)
-		stored[i] = directoryBytes(b, n.Dir)
+		stored[i] += writtenBytes(b, n)
 	}
 	const replicas = 3
 	b.Logf("CPU seconds %.1f, bytes %.0f", cpu, stored)
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(100*slices.Max(cpu)/sum(cpu), "max-%cpu")
 	b.ReportMetric(100*slices.Max(stored)/(sum(stored)/replicas), "max-%data")
-	b.ReportMetric(1e6*sum(cpu)/float64(messages), "cpu-µs/msg")
+	b.ReportMetric(1e6*sum(cpu)/float64(messages.Load()), "cpu-µs/msg")
 }
 
 func sum(values []float64) (total float64) {
@@ -197,15 +195,12 @@ func cpuSeconds(b *testing.B, n *harness.Node) (seconds float64) {
 	return seconds
 }
 
-func directoryBytes(b *testing.B, dir string) (total float64) {
-	harness.Must(b, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return nil // deleted meanwhile
-		}
-		if info, err := d.Info(); err == nil && !d.IsDir() {
-			total += float64(info.Size())
-		}
-		return nil
-	}))
+// writtenBytes returns the bytes that a node has sent to storage; see proc(5).
+func writtenBytes(b *testing.B, n *harness.Node) (total float64) {
+	io, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.PID()))
+	harness.Must(b, err)
+	_, rest, _ := bytes.Cut(io, []byte("\nwrite_bytes:"))
+	_, err = fmt.Sscan(string(rest), &total)
+	harness.Must(b, err)
 	return total
 }

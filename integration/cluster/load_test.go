@@ -98,10 +98,13 @@ func publishTo(topics []*history.Topic, payload string, c *client, seq int) func
 	}
 }
 
-// dataGroups returns the number of data groups that n knows.
-func dataGroups(t testing.TB, n *harness.Node) int {
+// dataGroups returns the number of data groups that the first node knows.
+func dataGroups(t testing.TB, nodes []*harness.Node) int {
 	t.Helper()
-	s, err := n.Status()
+	if len(nodes) == 1 {
+		return 1 // it has no cluster API
+	}
+	s, err := nodes[0].Status()
 	harness.Must(t, err)
 	return max(len(s.Groups)-1, 1) // without the catalog
 }
@@ -113,7 +116,7 @@ func (l *load) prepare() {
 	c, err := dialAMQP(l.nodes()[0])
 	harness.Must(l.t, err)
 	defer c.close()
-	l.groups = dataGroups(l.t, l.nodes()[0])
+	l.groups = dataGroups(l.t, l.nodes())
 	next := l.seed
 	declare := func(name, key string, args amqp.Table) {
 		next++
