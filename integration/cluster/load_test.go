@@ -60,7 +60,7 @@ type load struct {
 	all []*harness.Node // that clients connect to
 }
 
-// groups are the share groups of the topics. Group session stands for a subscription to exactTopic.
+// groups maps each topic to its share groups. "session" is the MQTT subscription to exactTopic.
 var groups = map[string][]string{
 	"work": {"work", "audit"}, "events": {"events"}, "once": {"once"}, "exact-a": {"session"}, "exact-b": {"exact-b"},
 }
@@ -238,8 +238,8 @@ func (c *client) payload() string {
 	return fmt.Sprintf("%s/%d/%d %s", c.name, c.epoch, c.seq, strings.Repeat("x", c.rng.IntN(300)))
 }
 
-// settle stops the publishers, and then the consumers once the backlog is empty. A backlog that
-// does not shrink for timeout fails the test.
+// settle stops the publishers, and then the consumers once the backlog is empty. The test fails
+// if the backlog does not shrink within timeout.
 func (l *load) settle(timeout time.Duration) {
 	l.t.Helper()
 	l.stop()

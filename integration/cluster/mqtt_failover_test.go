@@ -19,7 +19,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// mqttSubscriber has a persistent session, which it resumes only if mayResume is set.
+// mqttSubscriber is an MQTT client with a persistent session. It reconnects after a disconnect
+// only if mayResume is set.
 type mqttSubscriber struct {
 	t         *testing.T
 	name      string

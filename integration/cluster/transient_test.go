@@ -50,8 +50,8 @@ func TestTransientExchangesSurviveFailover(t *testing.T) {
 	check(2)
 }
 
-// Non-durable queues keep their messages and the declarations, bindings and deletions of all
-// connections across a drain and a crash.
+// Non-durable queues, their bindings and their messages survive a node drain and a node crash.
+// Deleted queues stay deleted.
 func TestTransientQueuesSurviveFailover(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()

@@ -232,8 +232,9 @@ func (l *Leader) apply(id kernel.TopicID, c *comparison) error {
 	}
 }
 
-// catchUp waits until the view is as new as that of an earlier leader. It never is if the catalog
-// has lost commands in a recovery. A barrier then shows that the view is current.
+// catchUp waits until this node has applied the catalog revision that an earlier leader used. A
+// recovery can roll the catalog back below that revision, so after catchUpWait it commits a no-op
+// catalog command (a barrier) and waits for that instead.
 func (l *Leader) catchUp(c *comparison) error {
 	ctx, cancel := context.WithTimeout(l.ctx, catchUpWait)
 	defer cancel()

@@ -40,7 +40,7 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 	return err == nil
 }
 
-// hostAddr returns the address in a result of remoteHost, or nil if it is not an IP address.
+// hostAddr parses a client host in Kafka's form, "/10.0.0.1". It returns nil for other input.
 func hostAddr(host string) net.Addr {
 	text, zone, _ := strings.Cut(strings.TrimPrefix(host, "/"), "%")
 	if ip := net.ParseIP(text); ip != nil {

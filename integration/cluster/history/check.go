@@ -14,7 +14,7 @@ type Rules struct {
 	Grace time.Duration
 
 	// Outages are the periods, in order, in which a node could not reach a quorum. Connections
-	// outlast them although acks cannot be committed, so they do not count towards an ack's Grace.
+	// stay open but acks cannot be committed, so this time does not count towards Grace.
 	Outages []Period
 
 	// Once says that producers are idempotent: a message is in the log once at

@@ -172,7 +172,7 @@ func (t *Topic) Undelivered(group string) (payloads []string) {
 	return payloads
 }
 
-// Describe lists the attempts and deliveries of a payload.
+// Describe lists the publish attempts and deliveries of one message, for failure reports.
 func (t *Topic) Describe(payload string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
