@@ -209,6 +209,7 @@ type fakeSession struct {
 	ids        map[uint16]bool // QoS 2 packet IDs in use
 	qos2s      []session.Delivery
 	kept       []byte
+	onRead     func(*fakeConsumer)     // called before a record is read for a resend
 	records    map[int64]kernel.Record // of all topics, for Read
 	node       *fakeNode
 	id         string
@@ -422,6 +423,9 @@ func (m *fakeConsumer) Reacquire(records []kernel.RecordID) []bool {
 }
 
 func (m *fakeConsumer) Read(p kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+	if m.session.onRead != nil {
+		m.session.onRead(m)
+	}
 	r, ok := m.session.records[p.Offset]
 	if ok {
 		var b record.Builder

@@ -177,16 +177,23 @@ func (c *conn) qos2Slot(p session.Delivery) slot {
 }
 
 // resend resends in-flight messages as far as the window and the backlog allow. Kernel
-// goroutines must not call it.
+// goroutines must not call it. New deliveries wait until it returns, so the caller must then
+// grant credit.
 func (c *conn) resend() {
 	c.resuming.Lock()
 	defer c.resuming.Unlock()
 	s := &c.out
+	defer func() {
+		s.mu.Lock()
+		s.win.reading = false
+		s.mu.Unlock()
+	}()
 	for {
 		s.mu.Lock()
 		var d slot
 		if !s.closed && s.backlog() < s.capped(lowMark) && s.canResend() {
 			d = s.win.nextDue()
+			s.win.reading = d.id != 0
 		}
 		s.unlock()
 		if d.id == 0 {

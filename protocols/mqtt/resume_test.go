@@ -5,6 +5,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 func sampleResumeState() *resumeState {
@@ -64,4 +67,30 @@ func FuzzDecodeResumeState(f *testing.F) {
 			}
 		}
 	})
+}
+
+// New messages must not overtake the last resend while its record is being read (4.6.0-1).
+func TestNoCreditDuringLastResend(t *testing.T) {
+	r := newRig(t, Limits{})
+	p := r.durable("a", 10)
+	p.subscribe(wire.Filter{Name: "t", QoS: 1})
+	m := r.consumer("a", "t")
+	m.wait(t, "credit is given", func() bool { return m.credit == 10 })
+	s := r.session("a")
+	s.records = map[int64]kernel.Record{0: rec("t", "old", "mq.qos", "1")}
+	m.deliver(t, 0, false, s.records[0])
+	p.wantPublish("old", 1, 1, false)
+
+	s.onRead = func(m *fakeConsumer) {
+		m.subscriber.conn.replenish() // as the writer does after CONNACK
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.credit != 0 {
+			t.Errorf("credit before the last resend: got %d, want 0", m.credit)
+		}
+	}
+	p = r.durable("a", 10)
+	p.wantPublish("old", 1, 1, true)
+	m = r.consumer("a", "t")
+	m.wait(t, "credit is given after the resend", func() bool { return m.credit > 0 })
 }

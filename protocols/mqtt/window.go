@@ -55,6 +55,7 @@ type window struct {
 	kept        map[uint16]retainedRef // in-flight retained messages of a persistent session
 	due         []uint16               // packet IDs to resend, in order
 	resuming    bool                   // more may be added to due
+	reading     bool                   // the record of a delivery taken from due is being read
 
 	// pauses counts the reasons to queue new deliveries: a SUBSCRIBE in progress, and each
 	// stream of retained messages. An old retained message thus never follows a newer
@@ -147,7 +148,7 @@ func (w *window) reserve(d slot) {
 }
 
 // resending reports whether deliveries of an earlier connection must be sent first.
-func (w *window) resending() bool { return len(w.due) > 0 || w.resuming }
+func (w *window) resending() bool { return len(w.due) > 0 || w.resuming || w.reading }
 
 // nextDue returns the next delivery to resend and marks it as sent, or a zero slot if the
 // window is full. Deliveries that are not resent yet do not count against the window.
