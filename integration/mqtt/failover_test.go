@@ -188,9 +188,10 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		harness.Wait(t, harness.Timeout, fmt.Sprint("readiness is ", ready), func() bool { return (nodes[0].Get("/health/ready", nil) == nil) == ready })
 	}
 	c, other, old, oldest := open(t, at, v5("c")), open(t, at, v5("o")), open(t, at, clean(wire.V311)), open(t, at, clean(wire.V311))
-	c.subscribe(wire.Filter{Name: "t", QoS: 1})
+	sub := open(t, at, v5("s"))
+	sub.subscribe(wire.Filter{Name: "t", QoS: 1})
 	setQuorum(false)
-	for _, p := range []*peer{c, old} {
+	for _, p := range []*peer{c, sub, old} {
 		p.quiet()
 	}
 	c.send(packet(wire.V5, 1, 1, "t", "waits"))
@@ -206,7 +207,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 1 || code != 0 {
 		t.Errorf("PUBACK %d 0x%02x, want ID 1 and success", id, code)
 	}
-	c.wantMessages(true, "waits")
+	sub.wantMessages(true, "waits")
 	c.quiet()
 	setQuorum(false)
 	begin := time.Now()
@@ -236,5 +237,11 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	setQuorum(true)
 	for c.publish("t", "again") == wire.QuotaExceeded {
 	}
-	c.wantMessages(true, "again")
+	m := sub.message()
+	for string(m.Payload) == "waits" && m.Dup { // the quorum was lost before the ack was committed
+		m = sub.message()
+	}
+	if string(m.Payload) != "again" {
+		t.Errorf("message after the refused ones: got %q, want %q", m.Payload, "again")
+	}
 }
