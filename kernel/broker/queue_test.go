@@ -694,7 +694,7 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 		t.Errorf("got %d groups and %d holders, want 21 and 20", state.GroupCount(topic.ID), state.Holders(topic.ID, "g"))
 	}
 	each(func(holder string, groups []topology.SubscriptionGroup) error {
-		return b.Topology.Unsubscribe(t.Context(), holder, groups)
+		return b.Topology.Unsubscribe(t.Context(), holder, groups, func() bool { return true })
 	})
 	b.View.State().Topics(func(topic *kernel.Topic) { t.Errorf("topic %s outlived its subscriptions", topic.Name) })
 }

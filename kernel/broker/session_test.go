@@ -459,6 +459,22 @@ func TestSessionExpirySurvivesRestart(t *testing.T) {
 	}
 }
 
+// A leader that was replaced must not delete a group that its successor has created again.
+func TestFormerLeaderCannotUnsubscribe(t *testing.T) {
+	b := open(t, t.TempDir())
+	c := connect(t, b)
+	s, _ := attach(t, c, "c", true, time.Hour)
+	subscribe(t, s, "a/#", 1)
+	detach(s, time.Hour)
+	groups := []topology.SubscriptionGroup{{Address: kernel.SessionAddress("/", "c", kernel.Filter, "a/#")}}
+	if err := b.Topology.Unsubscribe(soon(t), "c", groups, func() bool { return false }); !kernel.Unserved(err) {
+		t.Errorf("Unsubscribe without a lease: got %v, want an error that the caller retries", err)
+	}
+	if n := publisher(t, c).topic("a/1", "m"); n != 1 {
+		t.Errorf("matched %d groups, want 1", n)
+	}
+}
+
 // TestResumeRepairsShareGroups checks that a stored subscription gets its share group and its
 // holder back, which a leader may have failed to create.
 func TestResumeRepairsShareGroups(t *testing.T) {
@@ -473,7 +489,7 @@ func TestResumeRepairsShareGroups(t *testing.T) {
 	must(t, b.Topology.Unsubscribe(soon(t), "c", []topology.SubscriptionGroup{
 		{Address: kernel.SessionAddress("/", "c", kernel.Filter, "a/#")},
 		{Address: kernel.GroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}},
-	}))
+	}, func() bool { return true }))
 	s, _ = attach(t, c, "c", false, time.Hour)
 	for _, filter := range filters {
 		subscribe(t, s, filter, 1)

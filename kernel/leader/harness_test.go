@@ -37,6 +37,7 @@ type fixture struct {
 	kv       *kv.Store
 	discards *kernel.Discards
 	ahead    atomic.Int64 // of the clock
+	lapsed   atomic.Bool  // the leader has no lease
 	alone    bool         // the group has no other replicas
 
 	stop   func()
@@ -140,6 +141,7 @@ func (f *fixture) start(revision uint64) {
 	f.mu.Unlock()
 	alone := f.alone
 	f.host.hasPeers = func(*placement.Group) bool { return !alone }
+	f.host.hasLease = func(*placement.Group) bool { return !f.lapsed.Load() }
 	f.host.OnIdle(f.deleteIdle)
 	f.router = rpc.NewRouter("leader", peer{})
 	f.groups = datagroup.New(datagroup.Config{Router: f.router})

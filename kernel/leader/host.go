@@ -46,13 +46,14 @@ type Config struct {
 // Hooks must be set before Start. Host is safe for concurrent use, and is a
 // prometheus.Collector of the corrupt ranges that reads have found.
 type Host struct {
-	cfg      Config
-	ctx      context.Context // ends with Close
-	cancel   context.CancelFunc
-	unwatch  func()
-	workers  sync.WaitGroup
-	corrupt  corruptRanges
-	hasPeers func(*placement.Group) bool // tests replace it
+	cfg     Config
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	unwatch func()
+	workers sync.WaitGroup
+	corrupt corruptRanges
+
+	hasPeers, hasLease func(*placement.Group) bool // tests replace them
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
 	revision atomic.Uint64
@@ -79,7 +80,7 @@ func NewHost(cfg Config) *Host {
 	if cfg.RejoinWait <= 0 {
 		cfg.RejoinWait = 10 * time.Second
 	}
-	h := &Host{cfg: cfg, hasPeers: hasPeers, leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{})}
+	h := &Host{cfg: cfg, hasPeers: hasPeers, hasLease: (*placement.Group).HasLease, leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{})}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.unwatch = cfg.View.Watch(h.observe)
 	h.revision.CompareAndSwap(0, cfg.View.Revision())

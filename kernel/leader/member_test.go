@@ -1,9 +1,11 @@
 package leader
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -88,4 +90,20 @@ func TestCheckCapacity(t *testing.T) {
 	if _, err := ops.CheckCapacity(soon(t), req); !errors.Is(err, kernel.ErrQueueFull) {
 		t.Errorf("CheckCapacity of a full queue = %v, want %v", err, kernel.ErrQueueFull)
 	}
+}
+
+// Without its lease a leader may have been replaced by one that has an exclusive consumer.
+func TestJoinWaitsForLease(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	f.sync()
+	req := datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name, Options: kernel.ConsumerOptions{Exclusive: true}}
+	f.lapsed.Store(true)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := f.leader.Join(ctx, &req, &inbox{}); !kernel.Unserved(err) {
+		t.Fatalf("Join without a lease: got %v, want an error that the caller retries", err)
+	}
+	f.lapsed.Store(false)
+	q.consume(req.Options)
 }

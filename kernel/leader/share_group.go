@@ -73,10 +73,13 @@ func (l *Leader) lookUpGroup(ctx context.Context, topic kernel.TopicID, name str
 // leasePoll is how often a request checks whether a lapsed lease was renewed.
 const leasePoll = 5 * time.Millisecond
 
+// HasLease reports whether the term continues and no other node can have been elected.
+func (l *Leader) HasLease() bool { return l.host.hasLease(l.store) && l.ctx.Err() == nil }
+
 // awaitLease waits until this node is certainly the only leader. One that was replaced without
 // noticing, for example during a slow fsync, would otherwise admit a second exclusive consumer.
 func (l *Leader) awaitLease(ctx context.Context) error {
-	for !l.store.HasLease() {
+	for !l.HasLease() {
 		select {
 		case <-time.After(leasePoll):
 		case <-ctx.Done():

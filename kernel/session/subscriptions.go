@@ -143,7 +143,7 @@ func (r *record) acquire(subs []*sessionpb.Subscription) []error {
 // release undoes acquire. subs may contain nil.
 func (r *record) release(subs []*sessionpb.Subscription) error {
 	for groups := range slices.Chunk(r.shareGroups(subs), roundWidth) {
-		if err := r.m.cfg.Topology.Unsubscribe(r.m.ctx, r.clientID, groups); err != nil {
+		if err := r.m.cfg.Topology.Unsubscribe(r.m.ctx, r.clientID, groups, r.m.leader.HasLease); err != nil {
 			return err
 		}
 	}

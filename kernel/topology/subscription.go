@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -82,8 +83,14 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 // Unsubscribe undoes Subscribe; only the addresses are used. It deletes the private groups, the
 // automatic shared groups that have no holder or consumer left, and then the automatic topics
 // without groups. It is idempotent.
-func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []SubscriptionGroup) error {
+//
+// leads reports whether the caller still manages the session. If not, Unsubscribe changes nothing
+// and returns rpc.ErrNotLeader, because another leader may have created the groups again.
+func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []SubscriptionGroup, leads func() bool) error {
 	err := s.updateGroups(ctx, groups, func(ch *change) error {
+		if !leads() { // checked after ch.state was read, so later changes conflict with this one
+			return rpc.ErrNotLeader
+		}
 		for _, sub := range groups {
 			addr := sub.Address
 			ch.rlock(lockTopic, addr.Topic)
