@@ -138,6 +138,17 @@ func (k *kafkaNodes) topic(n *harness.Node, name string, partitions int32) (id [
 // produceAt stores a batch through a node.
 func (k *kafkaNodes) produceAt(n *harness.Node, topic string, id [16]byte, partition int32, records ...record.Record) kmsg.ProduceResponseTopicPartition {
 	k.t.Helper()
+	return askKafka[*kmsg.ProduceResponse](k, n, produceRequest(topic, id, partition, records...)).Topics[0].Partitions[0]
+}
+
+// accepts reports whether a node acknowledges a record. A closed connection counts as a refusal:
+// the client closes idle ones, and a node that was unreachable for long closes all.
+func (k *kafkaNodes) accepts(n *harness.Node, topic string, id [16]byte) bool {
+	res, err := produceRequest(topic, id, 0, record.Record{Value: []byte("x")}).RequestWith(k.ctx, k.at(n))
+	return err == nil && res.Topics[0].Partitions[0].ErrorCode == 0
+}
+
+func produceRequest(topic string, id [16]byte, partition int32, records ...record.Record) *kmsg.ProduceRequest {
 	var b record.Builder
 	b.Reset()
 	for i := range records {
@@ -149,7 +160,7 @@ func (k *kafkaNodes) produceAt(n *harness.Node, topic string, id [16]byte, parti
 	qt.Topic, qt.TopicID, qp.Partition, qp.Records = topic, id, partition, b.Finish(nil)
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
-	return askKafka[*kmsg.ProduceResponse](k, n, q).Topics[0].Partitions[0]
+	return q
 }
 
 // fetchWait is how long a fetch waits at the end of a log, in milliseconds.
