@@ -19,6 +19,8 @@ import (
 const (
 	// joinPause is the delay between rounds of join attempts.
 	joinPause = 500 * time.Millisecond
+	// joinQuiet is how long the other nodes may take to start before a warning is logged.
+	joinQuiet = 2 * time.Second
 	// bootstrapAfter is how long the first seed waits for unreachable seeds before it
 	// bootstraps with a majority.
 	bootstrapAfter = 3 * time.Second
@@ -74,7 +76,7 @@ func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 				return JoinResponse{}, ErrBootstrap
 			}
 		}
-		if logged.due(err) {
+		if time.Since(start) >= joinQuiet && logged.due(err) {
 			n.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
 		if !pause(ctx, joinPause) {
