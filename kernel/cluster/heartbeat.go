@@ -256,7 +256,12 @@ func (n *Node) admitPeer(ctx context.Context, id Identity, kind transport.Kind) 
 	}
 	a := n.peers.get(id.Raft)
 	if !a.checked && a.refused == nil {
-		if err := n.exchange(ctx, id.Raft, id.Address); err != nil {
+		err := n.exchange(ctx, id.Raft, id.Address)
+		if r, ok := errors.AsType[*Refusal](err); ok && r.From != "" && expelled(r) {
+			// The peer refuses this node. Returning its code would make the peer stop.
+			n.expel(r)
+			return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %s is no longer a member of the cluster", n.Self().Node)}
+		} else if err != nil {
 			return err
 		}
 		a = n.peers.get(id.Raft)

@@ -71,6 +71,23 @@ func TestRolledBackFollower(t *testing.T) {
 	}
 }
 
+// TestRefusalIsNotSentBack checks that a rolled-back node does not answer a healthy peer's Raft
+// connection with that peer's own refusal, which would stop the peer.
+func TestRefusalIsNotSentBack(t *testing.T) {
+	list := startThreeNodes(t)
+	healthy, old := list[0].node, list[1].node
+	healthy.rollback.Voted(placedGroup, old.Self().Raft, 1000)
+	healthy.peers.note(old.Self().Raft, func(p *peerStatus) { p.checked = false })
+	old.peers.note(healthy.Self().Raft, func(p *peerStatus) { p.checked = false })
+	if err := old.admitPeer(t.Context(), healthy.Self(), transport.KindGroup); Final(err) {
+		t.Errorf("answer to the healthy node: got %v, want an error that it retries", err)
+	}
+	until(t, "the rolled-back node learns of its refusal", func() bool { return old.Refused() != nil })
+	if err := healthy.Refused(); err != nil {
+		t.Errorf("refusal of the healthy node: got %v, want none", err)
+	}
+}
+
 // TestRolledBackLeader checks that followers reject a former leader that no longer has
 // the entries it sent them.
 func TestRolledBackLeader(t *testing.T) {
