@@ -142,7 +142,7 @@ func (k *kafkaNodes) produceAt(n *harness.Node, topic string, id [16]byte, parti
 }
 
 // accepts reports whether a node acknowledges a record. A closed connection counts as a refusal:
-// the client closes idle ones, and a node that was unreachable for long closes all.
+// the node closes it if the outcome of a batch that it sent to a lost leader is unknown.
 func (k *kafkaNodes) accepts(n *harness.Node, topic string, id [16]byte) bool {
 	res, err := produceRequest(topic, id, 0, record.Record{Value: []byte("x")}).RequestWith(k.ctx, k.at(n))
 	return err == nil && res.Topics[0].Partitions[0].ErrorCode == 0
