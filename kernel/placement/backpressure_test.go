@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -17,7 +18,7 @@ import (
 func queueFlushes(t *testing.T, g *Group, set *TargetSet) {
 	t.Helper()
 	publish(t, g, set, 0, 1)
-	for ctx := soon(t); !g.flusher.behind(); {
+	for ctx := soon(t); !g.snapshots.Behind(); {
 		_, err := g.do(ctx, flushCommand())
 		must(t, err)
 	}
@@ -62,7 +63,7 @@ func TestFailingFlushRefusesPublishers(t *testing.T) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
 		set := g.Targets(parts...)
 		queueFlushes(t, g, set)
-		<-time.After(flushRetryMax)
+		<-time.After(snapshot.MaxRetryDelay)
 		if err := g.Append(set, numbered(1), nil, 0); !errors.Is(err, errFlush) {
 			t.Errorf("Append while flushes fail = %v, want %v", err, errFlush)
 		}

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
 )
@@ -31,9 +30,8 @@ type Backup struct {
 	// Missing names the segment files that a single node has already lost.
 	Missing []string
 
-	group   *Group
-	hold    *hold
-	release func() // releases the checkpoint
+	group *Group
+	hold  *snapshot.Hold
 }
 
 // BackupFile is a file of a backup. Its content never changes.
@@ -57,7 +55,7 @@ func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
 // protects the newest checkpoint. Errors: CodeUnavailable (segments missing),
 // CodePressure (no disk space).
 func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
-	if g.flusher == nil {
+	if g.snapshots == nil {
 		return nil, kernel.Errorf(kernel.CodeNotAllowed, "", "", "a volatile group has nothing to back up")
 	}
 	tick := time.NewTicker(backupPoll)
@@ -72,11 +70,12 @@ func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
 	if err := g.awaitFlush(ctx); err != nil {
 		return nil, err
 	}
-	meta, h, release, err := g.flusher.hold()
+	h, err := g.snapshots.Hold()
 	if err != nil {
 		return nil, err
 	}
-	b := &Backup{Checkpoint: meta, group: g, hold: h, release: release,
+	meta := h.Checkpoint
+	b := &Backup{Checkpoint: meta, group: g, hold: h,
 		First: meta.Index + 1, Last: max(index, meta.Index, g.Raft().CommitIndex())}
 	if err := b.list(); err != nil {
 		b.Close()
@@ -92,11 +91,11 @@ func (b *Backup) list() error {
 		rel := path.Join(name...)
 		b.Files = append(b.Files, BackupFile{Name: rel, Path: path.Join(dir, rel), segment: segment})
 	}
-	meta, r, err := b.group.flusher.store.Read(b.Checkpoint.ID())
+	meta, r, err := b.group.snapshots.Store.Read(b.Checkpoint.ID())
 	if err != nil {
 		return fmt.Errorf("placement: backup: %w", err)
 	}
-	keys, sv, err := attachedFiles(b.group.keyed, meta, r)
+	keys, sv, err := snapshot.Attached(b.group.keyed, meta, r)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("placement: backup: checkpoint %s: %w", meta.ID(), err)
 	}
@@ -105,7 +104,7 @@ func (b *Backup) list() error {
 		add(0, "keys", path.Base(name))
 	}
 	missing := records.Missing()
-	for _, s := range sv.manifest.Segments {
+	for _, s := range sv.Manifest.Segments {
 		if !slices.ContainsFunc(missing, func(m log.MissingSegment) bool { return m.ID == s.ID }) {
 			add(s.ID, "segments", log.SegmentName(s.ID))
 			continue
@@ -122,9 +121,7 @@ func (b *Backup) list() error {
 // the log cannot be truncated until it returns.
 func (b *Backup) Entries(fn func(*raft.Log) error) error {
 	err := b.group.Raft().Entries(b.First, b.Last, fn)
-	b.hold.mu.Lock()
-	b.hold.log = false
-	b.hold.mu.Unlock()
+	b.hold.ReleaseLog()
 	return err
 }
 
@@ -149,53 +146,4 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 var ErrCorruptSegment = errors.New("placement: corrupt segment")
 
 // Close releases the files.
-func (b *Backup) Close() {
-	b.release()
-	b.group.flusher.release(b.hold)
-}
-
-// hold protects a checkpoint's files from deletion.
-type hold struct {
-	state keptState
-
-	mu  sync.Mutex
-	log bool // also protects the log after it
-}
-
-// hold protects the newest checkpoint.
-func (s *flusher) hold() (checkpoint.Meta, *hold, func(), error) {
-	s.mu.Lock() // prevents later checkpoints from deleting this one
-	defer s.mu.Unlock()
-	state := s.kept[len(s.kept)-1]
-	for _, m := range s.store.List() {
-		if m.Index == state.manifest.Index {
-			h := &hold{state: state, log: true}
-			s.holds = append(s.holds, h)
-			return m, h, s.store.Pin(m.ID()), nil
-		}
-	}
-	return checkpoint.Meta{}, nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "there is no checkpoint yet: %v", fs.ErrNotExist)
-}
-
-func (s *flusher) release(h *hold) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.holds = slices.DeleteFunc(s.holds, func(o *hold) bool { return o == h })
-}
-
-// withHolds prepends the protected checkpoints to the retained ones and returns the
-// index from which the log is needed.
-func (s *flusher) withHolds(kept []keptState) (all []keptState, oldest uint64) {
-	oldest = kept[0].manifest.Index
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, h := range s.holds {
-		all = append(all, h.state)
-		h.mu.Lock()
-		if h.log {
-			oldest = min(oldest, h.state.manifest.Index)
-		}
-		h.mu.Unlock()
-	}
-	return append(all, kept...), oldest
-}
+func (b *Backup) Close() { b.hold.Release() }

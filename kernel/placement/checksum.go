@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -79,7 +80,7 @@ func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
 	m := g.fsm
 	keys := make(chan uint64, 1)
 	sums := make([]chan uint64, len(m.shards))
-	parts := make([][]windowState, len(m.shards))
+	parts := make([][]snapshot.Window, len(m.shards))
 	m.mu.Lock()
 	c.Index = m.index
 	tables := m.appendTo(nil)
@@ -97,8 +98,7 @@ func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
 			return c, err
 		}
 	}
-	all := pendingSnapshot{windows: parts}
-	c.Windows = xxhash.Sum64(all.appendWindows(nil))
+	c.Windows = xxhash.Sum64(snapshot.AppendWindows(nil, parts))
 	keyed, err := receive(ctx, keys)
 	c.Records = xxhash.Sum64(binary.BigEndian.AppendUint64(tables, keyed))
 	return c, err

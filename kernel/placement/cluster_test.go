@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -71,10 +72,10 @@ func TestRestore(t *testing.T) {
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}, {Key: []byte("gone"), Value: []byte("v")}}))
-	g.flusher.request()
+	g.snapshots.ProposeFlush()
 	awaitCheckpoint(t, g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("gone")}, {Key: []byte("l"), Value: []byte("w")}}))
-	g.flusher.request()
+	g.snapshots.ProposeFlush()
 	var records uint64
 	for g.Metrics().Checkpoints.Load() < 3 {
 		publish(t, g, g.Targets(parts...), records, records+100)
@@ -97,7 +98,7 @@ func TestRestore(t *testing.T) {
 	must(t, f.Put(soon(t), []KV{{Key: []byte("other"), Value: []byte("x")}}))
 	from := kvstate.New(nil, 1, n.fs, "data/p1")
 	store.Attach(func(m checkpoint.Meta, payload io.Reader) ([]string, error) {
-		names, _, err := attachedFiles(from, m, payload)
+		names, _, err := snapshot.Attached(from, m, payload)
 		return names, err
 	})
 	meta, r, err := store.Export(store.List()[0].ID()) // the form sent to a follower

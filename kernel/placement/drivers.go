@@ -2,13 +2,11 @@ package placement
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/beat"
-	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 const (
@@ -41,11 +39,11 @@ func (d *drivers) start(g *Group) {
 	d.run(g.under.box.wake, g.under.step)
 	d.run(g.out.box.wake, g.out.step)
 	d.wg.Go(func() { d.time(g) })
-	if g.flusher != nil {
-		g.flusher.pause, g.fetcher.Pause = d.sleep, d.sleep
+	if g.snapshots != nil {
+		g.snapshots.Pause, g.fetcher.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(g.fetcher) })
-		d.wg.Go(func() { d.flush(g.flusher) })
-		d.wg.Go(func() { d.compact(g.flusher.compactor) })
+		d.wg.Go(func() { d.flush(g) })
+		d.wg.Go(func() { d.compact(g.compactor) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
 }
@@ -117,51 +115,8 @@ func (d *drivers) time(g *Group) {
 	}
 }
 
-// Backoff for failed flushes. The first failures are not logged as errors.
-const (
-	flushRetry        = 5 * time.Millisecond
-	flushRetryMax     = 5 * time.Second
-	flushLogThreshold = 500 * time.Millisecond
-)
-
-// flush writes checkpoints as snapshots arrive.
-func (d *drivers) flush(s *flusher) {
-	pause := flushRetry
-	retry := time.NewTimer(time.Hour)
-	retry.Stop()
-	defer retry.Stop()
-	for {
-		select {
-		case <-s.wake:
-		case <-retry.C:
-		case <-d.ctx.Done():
-			return
-		}
-		for more := true; more && d.ctx.Err() == nil; {
-			var err error
-			made := s.metrics.Checkpoints.Load()
-			more, err = s.step()
-			s.failing.Store(err != nil && pause >= flushLogThreshold)
-			s.fsm.prop.unblocked.broadcast() // delayed publishers check the backlog again
-			signal(s.stepped)
-			if err == nil {
-				if s.metrics.Checkpoints.Load() > made {
-					pause = flushRetry
-				}
-				continue
-			}
-			if errors.Is(err, vfs.ErrNoSpace) {
-				pause = max(pause, flushLogThreshold) // each try may write much
-			}
-			if pause >= flushLogThreshold {
-				s.metrics.FlushFailures.Add(1)
-				s.logger.Error().Err(err).Msg("failed to write a checkpoint; will retry")
-			}
-			retry.Reset(pause)
-			pause = min(2*pause, flushRetryMax)
-		}
-	}
-}
+// flush runs the snapshot writer. Delayed publishers check the backlog after each step.
+func (d *drivers) flush(g *Group) { g.snapshots.Run(d.ctx, g.prop.unblocked.broadcast) }
 
 // compact runs the compactor on each wakeup.
 func (d *drivers) compact(c *compactor) {
@@ -272,16 +227,16 @@ func (g *Group) tick() {
 	g.prop.tick()
 	g.checkMembership()
 	g.disk.check()
-	if g.flusher != nil {
+	if g.snapshots != nil {
 		g.budget.update(g.fsm.logRef.Load().Segments(), g.shards)
 	}
 	switch {
-	case g.flusher == nil || g.leading.Load() == 0:
-	case g.disk.low.Load() && g.flusher.wasteful():
-		g.flusher.request()
+	case g.snapshots == nil || g.leading.Load() == 0:
+	case g.disk.low.Load() && g.snapshots.Wasteful():
+		g.snapshots.ProposeFlush()
 	default:
-		g.flusher.reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
-		signal(g.flusher.compactor.wake)
+		g.snapshots.Reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
+		signal(g.compactor.wake)
 	}
 	for _, s := range g.shards {
 		s.post([]event{{kind: evTick}})

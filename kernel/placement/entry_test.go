@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -68,7 +69,7 @@ func TestVersions(t *testing.T) {
 	if err := r.Reset(data); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if _, err := decodeSnapshot([]byte{stateVersion + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
+	if _, err := snapshot.Decode([]byte{snapshot.Version + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
 	if err := newStepped(t).fsm.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // an unknown command must not be skipped
@@ -111,7 +112,7 @@ func FuzzState(f *testing.F) {
 	s := newStepped(f)
 	s.topic(f, 2)
 	s.command(f, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
-	state := entry.AppendBytes([]byte{stateVersion}, s.fsm.appendTo(nil))
+	state := entry.AppendBytes([]byte{snapshot.Version}, s.fsm.appendTo(nil))
 	manifest := log.Manifest{Partitions: []log.PartitionMeta{{ID: 1}, {ID: 2}}}
 	state = entry.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
@@ -120,13 +121,13 @@ func FuzzState(f *testing.F) {
 	noted := entry.AppendBytes(nil, s.fsm.appendTo(nil))
 	f.Add(append(entry.AppendBytes(noted, manifest.Append(nil)), 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		sv, err := decodeSnapshot(data)
+		sv, err := snapshot.Decode(data)
 		if err != nil {
 			return
 		}
 		g := newGroup(Config{Shards: 1, Boot: 1})
 		g.fsm.log = newVolatileLog()
-		for _, p := range sv.manifest.Partitions {
+		for _, p := range sv.Manifest.Partitions {
 			if _, err := g.fsm.log.Create(p.ID, p.Start); err != nil {
 				return
 			}

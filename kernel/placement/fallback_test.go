@@ -45,15 +45,15 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, r
 		waitForFlushes(t, g)
 	}
 	distinct := func() bool { // whether a key file belongs only to the newest checkpoint
-		kept := g.flusher.keeps()
-		older, newest := kept[0].chain, kept[1].chain
+		kept := g.snapshots.Kept()
+		older, newest := kept[0].Chain, kept[1].Chain
 		return len(newest) > 0 && !slices.Contains(older, newest[len(newest)-1])
 	}
 	for n.close(g); !distinct(); n.close(g) {
 		g = n.open()
 		keys["last"] += "x"
 		must(t, g.Put(soon(t), []KV{{Key: []byte("last"), Value: []byte(keys["last"])}}))
-		g.flusher.request()
+		g.snapshots.ProposeFlush()
 		awaitCheckpoint(t, g)
 	}
 	return n, id, records, keys
@@ -151,7 +151,7 @@ func TestKVDeltas(t *testing.T) {
 	put(0, keys, 'a')
 	checkpoint := func() kvstate.Chain {
 		made := g.Metrics().Checkpoints.Load()
-		g.flusher.request()
+		g.snapshots.ProposeFlush()
 		for g.Metrics().Checkpoints.Load() == made {
 			must(t, g.Put(soon(t), nil))
 		}

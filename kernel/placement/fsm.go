@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -18,7 +19,7 @@ import (
 )
 
 // fsm is the replicated state machine. It reads only log entries, calls no adapter and
-// does no I/O. Apply and the flusher's segment installation both hold mu, so the log has
+// does no I/O. Apply and the snapshot writer's segment installation both hold mu, so the log has
 // one writer.
 type fsm struct {
 	mu     sync.Mutex
@@ -49,8 +50,8 @@ type fsm struct {
 	prop       *proposer
 	out        *completer
 	shards     []*shard
-	flusher    *flusher        // nil for an in-memory group
-	fetcher    *repair.Fetcher // nil for an in-memory group
+	snapshots  *snapshot.Writer // nil for an in-memory group
+	fetcher    *repair.Fetcher  // nil for an in-memory group
 	flushBytes int64
 	metrics    *Metrics
 	discards   *kernel.Discards
@@ -100,13 +101,13 @@ func (m *fsm) Apply(entries []raftgroup.Entry) {
 		}
 	}
 	m.post()
-	flush := m.flusher != nil && m.sinceFlush.Load() >= m.nextFlush
+	flush := m.snapshots != nil && m.sinceFlush.Load() >= m.nextFlush
 	if flush {
 		m.nextFlush += m.flushBytes / 4 // in case the command is lost
 	}
 	m.mu.Unlock()
 	if flush {
-		m.prop.command(flushCommand()) //nolint:errcheck // a later Apply asks again
+		m.prop.requestFlush()
 	}
 	m.prop.sendDue()
 }
@@ -153,14 +154,14 @@ func (m *fsm) startFiles() {
 	switch {
 	case m.flushDue:
 		m.beginFlush()
-		if m.flusher != nil && (m.mergeDue != nil || m.compactDue != nil) {
-			m.flusher.merging.Store(0)
+		if m.snapshots != nil && (m.mergeDue != nil || m.compactDue != nil) {
+			m.snapshots.ReleaseMerge()
 		}
-	case m.flusher == nil:
+	case m.snapshots == nil:
 	case m.mergeDue != nil:
-		m.startMerge(&pendingSnapshot{plan: m.log.Merge(index, m.mergeDue...), ids: m.mergeDue})
+		m.startMerge(m.log.Merge(index, m.mergeDue...), m.mergeDue, 0)
 	case m.compactDue != nil:
-		m.startMerge(&pendingSnapshot{plan: m.log.Compact(index, *m.compactDue), keyed: PartitionID(m.compactDue.Partition)})
+		m.startMerge(m.log.Compact(index, *m.compactDue), nil, PartitionID(m.compactDue.Partition))
 	}
 	m.flushDue, m.mergeDue, m.compactDue = false, nil, nil
 }
@@ -384,7 +385,7 @@ type event struct {
 	window    *sharegroup.Window
 	retention kernel.Retention
 	limits    *limitsChange
-	snapshot  *pendingSnapshot
+	job       *snapshot.Job
 	session   string
 	pin       kernel.QoS2ID
 	call      func()

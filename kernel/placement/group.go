@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/log"
 )
@@ -28,7 +29,8 @@ type Group struct {
 	under      *deadLetterWorker
 	fsm        *fsm
 	shards     []*shard
-	flusher    *flusher
+	snapshots  *snapshot.Writer // nil for an in-memory group
+	compactor  *compactor       // nil for an in-memory group
 	disk       disk
 	budget     budget
 	keyed      *kvstate.State

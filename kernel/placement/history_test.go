@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -176,7 +177,7 @@ func (h *history) open(disk vfs.FS) error {
 	if h.log, err = raftsim.NewSim(log.Group(1), h.replica(), meta, 1<<10); err != nil {
 		return err
 	}
-	g.prop.log, g.flusher.log = simLog{h.log, h}, simLog{h.log, h}
+	g.prop.log, g.snapshots.Raft = simLog{h.log, h}, simLog{h.log, h}
 	if meta.Index > 0 {
 		h.seen.restored++
 	}
@@ -204,7 +205,7 @@ func (h *history) step(part int) bool {
 		return h.g.out.step()
 	default:
 		defer h.powerIn(&h.seen.inFlush)()
-		_, err := h.g.flusher.step()
+		_, err := h.g.snapshots.Step()
 		switch {
 		case h.left != nil:
 		case errors.Is(err, vfs.ErrNoSpace):
@@ -398,7 +399,7 @@ func (h *history) act() {
 	case n < 73:
 		h.churn.act()
 	case n < 76:
-		if ids := chooseMerge(h.g.fsm.log.Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
+		if ids := snapshot.ChooseMerge(h.g.fsm.log.Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
 			h.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case n < 85:

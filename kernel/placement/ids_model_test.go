@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -64,7 +65,7 @@ func (r replica) restored(t *testing.T) replica {
 		must(t, err)
 	}
 	state := entry.AppendBytes(nil, r.fsm.appendTo(nil))
-	sv, err := decodeSnapshot(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
+	sv, err := snapshot.Decode(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
 	must(t, err)
 	must(t, other.fsm.restore(sv))
 	return other

@@ -12,12 +12,13 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // Key compaction (cleanup.policy=compact) keeps the last record of each key. The leader
-// decides what to compact and logs one step at a time. Each replica's flusher runs the step
-// like a segment compaction, and all write the same file. Package log has the algorithm.
+// decides what to compact and logs one step at a time. Each replica's snapshot writer runs the
+// step like a segment compaction, and all write the same file. Package log has the algorithm.
 
 const (
 	// compactBurst is how long steps follow each other without a pause. The compactor then
@@ -26,8 +27,6 @@ const (
 	// compactFlushEvery is the shortest interval between flushes requested for compaction.
 	// A flush checkpoints the whole data group.
 	compactFlushEvery = 5 * time.Second
-	// compactRetry is how long a partition is skipped after its compaction failed.
-	compactRetry = 10 * time.Minute
 	// compactPauseLogEvery is the shortest interval between log lines about a pause.
 	compactPauseLogEvery = 10 * time.Minute
 )
@@ -89,21 +88,21 @@ type compactor struct {
 
 // step proposes at most one compaction step, and a flush if one is due.
 func (c *compactor) step(ctx context.Context) {
-	g, s, now := c.g, c.g.flusher, c.g.clock.mono()
-	if g.leading.Load() == 0 || s.full.Load() {
+	g, s, now := c.g, c.g.snapshots, c.g.clock.mono()
+	if g.leading.Load() == 0 || s.Full() {
 		return
 	}
 	list := g.fsm.compactedFrom(c.next)
-	if now >= c.nextFlush && s.waiting.Load() == 0 && slices.ContainsFunc(list, c.needsFlush) {
+	if now >= c.nextFlush && s.Queued() == 0 && slices.ContainsFunc(list, c.needsFlush) {
 		c.nextFlush = now + int64(compactFlushEvery)
 		if _, err := g.do(ctx, flushCommand()); err != nil {
 			return
 		}
 	}
-	if len(list) == 0 || s.mergePending(now) {
+	if len(list) == 0 || s.MergePending(now) {
 		return
 	}
-	if s.sending() {
+	if g.sent.Any() {
 		c.logPause(now, "another node recently fetched a checkpoint")
 		return
 	}
@@ -126,7 +125,7 @@ func (c *compactor) step(ctx context.Context) {
 func (c *compactor) logPause(now int64, reason string) {
 	if now >= c.nextLog {
 		c.nextLog = now + int64(compactPauseLogEvery)
-		c.g.flusher.logger.Warn().Str("reason", reason).Msg("topic compaction is paused; compacted topics keep superseded records until it resumes")
+		c.g.cfg.Logger.Warn().Str("reason", reason).Msg("topic compaction is paused; compacted topics keep superseded records until it resumes")
 	}
 }
 
@@ -160,17 +159,17 @@ func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
 	})
 	due, ok := p.log.NextCompaction(policy)
 	free := g.disk.freeBytes.Load()
-	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.flusher.claimMerge(g.clock.mono()) {
+	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
 	var applied <-chan commandResult
 	s.call(func() { applied = s.proposeCompaction(p, due.CompactionStep) })
 	if applied == nil {
-		g.flusher.merging.Store(0)
+		g.snapshots.ReleaseMerge()
 		return false
 	}
 	if _, err := result(ctx, applied); err != nil {
-		g.flusher.merging.Store(0)
+		g.snapshots.ReleaseMerge()
 	}
 	if c.next = p.id; !due.More { // the steps of a pass share its key map
 		c.next++
@@ -192,7 +191,7 @@ func (s *shard) proposeCompaction(p compactedPartition, step log.CompactionStep)
 func (c *compactor) failed(id PartitionID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.retryAt[id] = c.g.clock.mono() + int64(compactRetry)
+	c.retryAt[id] = c.g.clock.mono() + int64(snapshot.CompactRetry)
 }
 
 func (c *compactor) failedRecently(id PartitionID, now int64) bool {

@@ -2,15 +2,10 @@ package placement
 
 import (
 	"context"
-	"errors"
-	"io"
 	"math"
-	"path"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
-	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/keyfile"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -109,30 +104,6 @@ func (g *Group) FirstKey(prefix, from []byte) ([]byte, error) {
 		return nil, err
 	}
 	return key[len(g.keyed.Prefix):], nil
-}
-
-// attachedFiles reads a checkpoint's payload and returns the files to send after it.
-func attachedFiles(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *snapshotState, error) {
-	sv, rest, err := readSnapshot(payload, m.Size)
-	if err != nil {
-		return nil, sv, err
-	}
-	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
-		return nil, sv, err // the files are already inline
-	}
-	names := make([]string, len(sv.chain))
-	for i, f := range sv.chain {
-		names[i] = path.Join(k.Dir, f.Name())
-	}
-	return names, sv, nil
-}
-
-// kvFiles lists the KV files that the retained checkpoints refer to.
-func kvFiles(kept []keptState) (files []keyfile.Meta) {
-	for _, s := range kept {
-		files = append(files, s.chain...)
-	}
-	return files
 }
 
 // AppendWithKV is Append with KV writes in the same log entry, so both happen or

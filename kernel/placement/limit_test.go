@@ -44,7 +44,7 @@ func readySoon(t testing.TB, g *Group, id GroupID, n int64) {
 // publishes.
 func waitForFlushes(t testing.TB, g *Group) {
 	t.Helper()
-	for ctx := soon(t); g.flusher.waiting.Load() != 0; {
+	for ctx := soon(t); g.snapshots.Queued() != 0; {
 		must(t, g.Put(ctx, nil))
 	}
 }

@@ -7,31 +7,28 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 )
 
 // Metrics holds a group's counters since it was opened. They are safe for concurrent
 // use.
 type Metrics struct {
+	snapshot.Metrics
 	Repair repair.Metrics
 
-	Records        atomic.Uint64 // appended, counted once per target
-	Bytes          atomic.Uint64 // of entries applied
-	Entries        atomic.Uint64 // applied
-	Delivered      atomic.Uint64 // records handed to members
-	Redelivered    atomic.Uint64 // those of Delivered that were marked redelivered
-	Settled        atomic.Uint64 // records accepted or refused by members
-	Checkpoints    atomic.Uint64
-	CommitTime     prometheus.Histogram // from propose to applied
-	FlushFailures  atomic.Uint64
-	Merges         atomic.Uint64
-	KeyCompactions atomic.Uint64 // completed steps
-	MergedBytes    atomic.Uint64 // written by segment and key compactions
-	Lapses         atomic.Uint64 // how often deliveries have waited for the lease
-	ScrubPasses    atomic.Uint64 // completed scrub passes
-	ScrubBytes     atomic.Uint64 // read by the scrub
-	ScrubCorrupt   atomic.Int64  // segments that the last pass, or the one in progress, has found corrupt
-	Duplicates     atomic.Uint64 // records dropped by deduplication ID
-	Refused        atomic.Uint64 // publishes refused by a resource alarm
+	Records      atomic.Uint64        // appended, counted once per target
+	Bytes        atomic.Uint64        // of entries applied
+	Entries      atomic.Uint64        // applied
+	Delivered    atomic.Uint64        // records handed to members
+	Redelivered  atomic.Uint64        // those of Delivered that were marked redelivered
+	Settled      atomic.Uint64        // records accepted or refused by members
+	CommitTime   prometheus.Histogram // from propose to applied
+	Lapses       atomic.Uint64        // how often deliveries have waited for the lease
+	ScrubPasses  atomic.Uint64        // completed scrub passes
+	ScrubBytes   atomic.Uint64        // read by the scrub
+	ScrubCorrupt atomic.Int64         // segments that the last pass, or the one in progress, has found corrupt
+	Duplicates   atomic.Uint64        // records dropped by deduplication ID
+	Refused      atomic.Uint64        // publishes refused by a resource alarm
 }
 
 func newCommitHistogram(group uint32) prometheus.Histogram {

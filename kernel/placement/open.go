@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -44,7 +45,7 @@ func Open(cfg Config) (*Group, error) {
 		g.Close()
 		return nil, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	g.prop.log, g.flusher.log = rg, rg
+	g.prop.log, g.snapshots.Raft = rg, rg
 	g.fetcher.SetInstall(g.installer(rg))
 	g.raft.Store(rg)
 	g.closing = rg.Close
@@ -62,7 +63,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	keys := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
-	meta, sv, kept, err := loadSnapshot(store, keys)
+	meta, sv, kept, err := snapshot.Load(store, keys)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
@@ -73,7 +74,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Quarantined()) > 0, sole); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	if err := keys.Sweep(kvFiles(kept)); err != nil {
+	if err := keys.Sweep(snapshot.KVFiles(kept)); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	g := newGroup(cfg)
@@ -89,7 +90,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, SoleReplica: alone, Retained: kept[:len(kept)-1]}
 		return log.Open(cfg.FS, path.Join(cfg.Dir, "segments"), opts, newest)
 	}
-	if m.log, err = m.open(sole, manifests(kept)...); err != nil {
+	if m.log, err = m.open(sole, snapshot.Manifests(kept)...); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	m.logRef.Store(m.log)
@@ -103,20 +104,16 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	for _, id := range m.log.Repaired() {
 		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
-	g.flusher = &flusher{
-		fsm: m, store: store, keys: keys, checkDisk: g.disk.check, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
-		logger: cfg.Logger, kept: kept, wake: make(chan struct{}, 1), stepped: make(chan struct{}, 1),
-	}
-	g.flusher.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
-	m.flusher, m.index = g.flusher, meta.Index
 	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
 	g.fetcher.Peers = func() bool { return !g.alone() }
 	g.fetcher.IsLeader = func() bool { return g.leading.Load() != 0 }
-	m.fetcher = g.fetcher
+	g.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
+	g.snapshots = g.newSnapshotWriter(store, kept)
+	m.snapshots, m.fetcher, m.index = g.snapshots, g.fetcher, meta.Index
 	for _, s := range g.shards {
 		s.fetcher = g.fetcher
 	}
-	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.flusher.full.Load() }
+	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.snapshots.Full() }
 	g.disk.leads = func() bool { return g.leading.Load() != 0 }
 	g.disk.open(cfg, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
@@ -161,14 +158,14 @@ func (g *Group) checkDisk() error {
 	if err := g.held(); err != nil {
 		return err
 	}
-	if g.flusher.failing.Load() && g.flusher.behind() {
+	if g.snapshots.Failing() && g.snapshots.Behind() {
 		return errFlush
 	}
 	return nil
 }
 
 // flushLags reports whether publishers should wait for flushes to catch up.
-func (g *Group) flushLags() bool { return g.flusher.behind() && !g.flusher.failing.Load() }
+func (g *Group) flushLags() bool { return g.snapshots.Behind() && !g.snapshots.Failing() }
 
 // deferredFSM blocks calls until the group is fully constructed.
 type deferredFSM struct {
@@ -184,18 +181,18 @@ func (l deferredFSM) Apply(entries []raftgroup.Entry) {
 // Restore replaces the whole state by that of a checkpoint which the leader
 // has sent, since this node was too far behind.
 func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
-	sv, rest, err := readSnapshot(r, meta.Size)
+	sv, rest, err := snapshot.Read(r, meta.Size)
 	if err != nil {
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
-	records, err := m.open(false, sv.manifest) // the leader has the segments
+	records, err := m.open(false, sv.Manifest) // the leader has the segments
 	if err != nil {
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
-	keyErr := m.out.run(func() error { return m.loadKeys(sv.chain, rest, meta.Index) })
+	keyErr := m.out.run(func() error { return m.loadKeys(sv.Chain, rest, meta.Index) })
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.flusher.reset(keptState{sv.manifest, m.flusher.keys.Chain})
+	m.snapshots.Reset(sv.Manifest)
 	m.clear()
 	old := m.log
 	m.log, m.index, m.broken = records, meta.Index, false
@@ -206,7 +203,7 @@ func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
 	}
 	m.fetcher.Notify()
 	if err := old.Close(); err != nil {
-		m.flusher.logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
+		m.snapshots.Logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -106,7 +107,7 @@ func TestOutcomes(t *testing.T) {
 	lost := func(s *stepped, _ int) { s.onUnlead() }
 	lead := func(term uint64) act { return func(s *stepped, _ int) { s.onLead(term) } }
 	stood := func(term uint64) act { return func(s *stepped, _ int) { s.log.term = term } }
-	installed := func(s *stepped, _ int) { must(t, s.fsm.restore(&snapshotState{})) }
+	installed := func(s *stepped, _ int) { must(t, s.fsm.restore(&snapshot.State{})) }
 	end := func(s *stepped, _ int) { s.prop.stop(); s.prop.abandon() }
 	const none = kernel.Code(255)
 	notApplied, unknown := fail(raftgroup.ErrNotApplied), fail(raftgroup.ErrUnknown)

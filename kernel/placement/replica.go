@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -41,10 +42,10 @@ func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
 }
 
 func (g *Group) openCheckpoint() (SegmentFile, int64, error) {
-	if g.flusher == nil {
+	if g.snapshots == nil {
 		return nil, 0, fmt.Errorf("placement: a volatile group has no checkpoint: %w", fs.ErrNotExist)
 	}
-	s, err := g.flusher.store.Send()
+	s, err := g.snapshots.Store.Send()
 	if errors.Is(err, checkpoint.ErrNone) {
 		err = fs.ErrNotExist
 	}
@@ -68,7 +69,7 @@ func (s *sentSegment) Close() error {
 // installer returns a function that replaces the state with a peer's checkpoint.
 func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 	return func(r io.Reader) error {
-		w, err := g.flusher.store.Receive(r)
+		w, err := g.snapshots.Store.Receive(r)
 		if err != nil {
 			return err
 		}
@@ -79,9 +80,9 @@ func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 // attached returns the files to send after a checkpoint's payload and protects its
 // segments.
 func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
-	names, sv, err := attachedFiles(g.keyed, m, payload)
+	names, sv, err := snapshot.Attached(g.keyed, m, payload)
 	if err == nil {
-		g.sent.Keep(sv.manifest, g.fsm.logRef.Load(), g.clock.mono())
+		g.sent.Keep(sv.Manifest, g.fsm.logRef.Load(), g.clock.mono())
 	}
 	return names, err
 }
@@ -93,7 +94,7 @@ type Source = repair.Source
 type segmentStore struct{ m *fsm }
 
 func (s segmentStore) Log() *log.Log { return s.m.logRef.Load() }
-func (s segmentStore) Repaired()     { signal(s.m.flusher.wake) }
+func (s segmentStore) Repaired()     { s.m.snapshots.Wake() }
 
 func (s segmentStore) Adopt(l *log.Log, id uint64) error {
 	s.m.mu.Lock()

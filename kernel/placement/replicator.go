@@ -1,9 +1,6 @@
 package placement
 
-import (
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/checkpoint"
-)
+import "github.com/trivium-mq/trivium/metasvc/raftgroup"
 
 // replicator is the log under a group: a raftgroup.Group for durable data, or a memLog
 // for non-durable data.
@@ -14,10 +11,6 @@ type replicator interface {
 	Propose(data []byte, failed func(error))
 	// Candidacy returns the last term in which this node may have appended proposals.
 	Candidacy() uint64
-	// CheckpointMeta returns the Raft metadata for a checkpoint at index.
-	CheckpointMeta(index uint64) (checkpoint.Meta, error)
-	// TruncatePrefix allows deleting the log before the durable checkpoint at index.
-	TruncatePrefix(index uint64) error
 }
 
 // memLog is the log of an in-memory group: it commits immediately and stores nothing.
@@ -84,11 +77,3 @@ func (l *memLog) step() bool {
 
 // Candidacy implements replicator.
 func (l *memLog) Candidacy() uint64 { return VolatileTerm }
-
-// CheckpointMeta implements replicator. An in-memory group never writes a checkpoint.
-func (l *memLog) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
-	return checkpoint.Meta{Index: index, Term: VolatileTerm}, nil
-}
-
-// TruncatePrefix implements replicator.
-func (l *memLog) TruncatePrefix(uint64) error { return nil }

@@ -12,44 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestChooseSegmentsToCompact checks which segments qualify for compaction.
-func TestChooseSegmentsToCompact(t *testing.T) {
-	seg := func(id uint64, size, live int64) log.SegmentStat {
-		st := log.SegmentStat{SegmentMeta: log.SegmentMeta{ID: id, Size: size}, LiveBytes: live, Runs: 1}
-		if live == 0 {
-			st.Runs = 0
-		}
-		return st
-	}
-	var small, missing []log.SegmentStat
-	for i := range uint64(8) {
-		small = append(small, seg(i, 10, 10))
-		missing = append(missing, seg(i, 10, 10))
-	}
-	missing[3].Missing = true
-	for i, c := range []struct {
-		list    []log.SegmentStat
-		spoiled map[uint64]bool
-		room    int64
-		want    string
-	}{
-		{nil, nil, 1000, "[]"},
-		{[]log.SegmentStat{seg(1, 100, 90), seg(2, 100, 80)}, nil, 1000, "[]"},                   // mostly live data
-		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 1000, "[1 2]"},                // mostly deleted data
-		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 0), seg(3, 90, 20)}, nil, 1000, "[1 3]"}, // an empty segment in between
-		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 15, "[1]"},                    // little free space
-		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, map[uint64]bool{1: true}, 1000, "[2]"},
-		{[]log.SegmentStat{seg(1, 10, 2)}, nil, 1000, "[]"}, // too little to reclaim
-		{small, nil, 1000, "[0 1 2 3 4 5 6 7]"},
-		{small[:7], nil, 1000, "[]"},
-		{missing, nil, 1000, "[]"},
-	} {
-		if got := fmt.Sprint(chooseMerge(c.list, c.spoiled, 100, c.room)); got != c.want {
-			t.Errorf("case %d: chose segments %s, want %s", i, got, c.want)
-		}
-	}
-}
-
 // files returns the number and total size of the segment files.
 func files(t *testing.T, fs vfs.FS) (n int, bytes int64) {
 	t.Helper()
@@ -148,10 +110,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 		ch, err := g.prop.command(mergeCommand([]uint64{list[0].ID, list[1].ID}))
 		must(t, err) // retried, because compaction is a no-op during a flush
 		<-ch
-		g.flusher.mu.Lock()
-		spoiled := len(g.flusher.excluded)
-		g.flusher.mu.Unlock()
-		if spoiled > 0 {
+		if g.snapshots.Excluded() > 0 {
 			break
 		}
 		must(t, g.Put(ctx, nil))
@@ -167,7 +126,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 		t.Error("no records are ready after the failed compaction, want some")
 	}
 	made, ctx := g.Metrics().Checkpoints.Load(), soon(t) // flushes still work
-	g.flusher.request()
+	g.snapshots.ProposeFlush()
 	for g.Metrics().Checkpoints.Load() == made {
 		must(t, g.Put(ctx, nil))
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -86,11 +87,11 @@ func (r *recording) look(h *history) {
 }
 
 func digestOf(g *Group) (d digest, err error) {
-	all := pendingSnapshot{}
+	var all [][]snapshot.Window
 	for _, s := range g.shards {
-		all.windows = append(all.windows, s.durable())
+		all = append(all, s.durable())
 	}
-	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.appendTo(nil)), xxhash.Sum64(all.appendWindows(nil)), g.keyed.Sum()
+	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.appendTo(nil)), xxhash.Sum64(snapshot.AppendWindows(nil, all)), g.keyed.Sum()
 	sum := xxhash.New()
 	for _, id := range slices.Sorted(maps.Keys(g.fsm.parts)) {
 		p := g.fsm.parts[id].log
@@ -156,7 +157,7 @@ func (s *shadow) open() {
 	for _, sh := range g.shards {
 		sh.manual = true
 	}
-	g.prop.log, g.flusher.log = s, s
+	g.prop.log, g.snapshots.Raft = s, s
 	g.under.onDeadLetters = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
 	s.g, s.store, s.base = g, store, meta.Index
 	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
@@ -193,7 +194,7 @@ func (s *shadow) quiet() {
 }
 
 func (s *shadow) flush() {
-	if _, err := s.g.flusher.step(); errors.Is(err, vfs.ErrNoSpace) {
+	if _, err := s.g.snapshots.Step(); errors.Is(err, vfs.ErrNoSpace) {
 		s.full++
 	} else if err != nil && !errors.Is(err, log.ErrMissing) {
 		s.t.Fatal(err)
@@ -336,7 +337,7 @@ func (s *shadow) finish() {
 			s.t.Fatalf("peer no longer has a required segment: %v", err)
 		}
 		s.flush()
-		if s.g.flusher.front() == nil && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
+		if s.g.snapshots.Queued() == 0 && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
 			return
 		}
 	}

@@ -476,7 +476,7 @@ func (s *shard) handle(e *event) {
 	case evUnlead:
 		s.stepDown(errNotLeading)
 	case evSnapshot:
-		s.snapshot(e.snapshot)
+		e.job.AddWindows(s.index, s.durable())
 	case evBound, evUnbound, evForgotten:
 		s.onQoS2Event(e)
 	case evTick:

@@ -1,147 +1,48 @@
 package placement
 
 import (
-	"bufio"
-	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/sharegroup"
-	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/keyfile"
 	"github.com/trivium-mq/trivium/storage/log"
 )
-
-// stateVersion is the version of a checkpoint's payload: the state machine, all windows,
-// the log manifest and the KV file list. See docs/formats/entry.md.
-const stateVersion = 7
-
-// pendingSnapshot is a flush whose checkpoint is not written yet.
-type pendingSnapshot struct {
-	index   uint64
-	bytes   int64 // log bytes since the previous flush
-	plan    *log.Plan
-	fsm     *fsmSnapshot
-	windows [][]windowState
-	compact bool         // a segment or key compaction, without a checkpoint
-	ids     []uint64     // segments to compact
-	keyed   PartitionID  // partition of a key compaction, or 0
-	left    atomic.Int32 // contributors that have not added their part
-	ready   func(*pendingSnapshot)
-}
-
-// windowState is the durable layer of one window.
-type windowState struct {
-	group GroupID
-	part  PartitionID
-	data  []byte
-}
 
 // beginFlush snapshots the state at this log index. Each shard and the completer add
 // their part on reaching the same index.
 func (m *fsm) beginFlush() {
 	bytes := m.sinceFlush.Swap(0)
 	m.nextFlush = m.flushBytes
-	if m.flusher == nil {
+	if m.snapshots == nil {
 		return
 	}
-	c := &pendingSnapshot{
-		index: m.entry.Index, bytes: bytes, plan: m.log.BeginFlush(m.entry.Index), fsm: m.snapshot(),
-		windows: make([][]windowState, len(m.shards)), ready: m.flusher.post,
-	}
-	c.left.Store(int32(len(m.shards)) + 1)
+	job := m.snapshots.NewFlush(m.entry.Index, bytes, m.log.BeginFlush(m.entry.Index), m.snapshot(), len(m.shards))
 	for _, s := range m.shards {
-		m.emit(s, event{kind: evSnapshot, snapshot: c})
+		m.emit(s, event{kind: evSnapshot, job: job})
 	}
-	m.landed = append(m.landed, task{call: c.added})
+	m.landed = append(m.landed, task{call: job.Reached})
 }
 
-// added is called by each contributor; the last one queues the snapshot.
-func (c *pendingSnapshot) added() {
-	if c.left.Add(-1) == 0 {
-		c.ready(c)
-	}
-}
-
-// snapshot adds the shard's durable windows.
-func (s *shard) snapshot(c *pendingSnapshot) {
-	c.windows[s.index] = s.durable()
-	c.added()
-}
-
-// durable copies the durable windows. Their bytes lie in few large slices, since there
-// may be very many.
-func (s *shard) durable() []windowState {
-	var list []windowState
-	var buf []byte
+// durable copies the durable windows.
+func (s *shard) durable() []snapshot.Window {
+	var list snapshot.WindowList
 	for _, t := range s.topics {
 		for _, sh := range t.state.shares {
 			for _, w := range sh.windows {
-				if cap(buf)-len(buf) < windowRoom {
-					buf = make([]byte, 0, windowChunk)
-				}
-				from := len(buf)
-				buf = w.AppendTo(buf)
-				list = append(list, windowState{sh.id, w.part.id, buf[from:len(buf):len(buf)]})
+				list.Add(sh.id, w.part.id, w.Window)
 			}
 		}
 	}
-	return list
-}
-
-// Buffer sizes for encoding windows. A large window may get its own slice.
-const (
-	windowChunk = 64 << 10
-	windowRoom  = 256
-)
-
-// write writes the checkpoint payload. The segment must already be installed.
-func (c *pendingSnapshot) write(w io.Writer, chain kvstate.Chain) error {
-	manifest, err := c.plan.Manifest()
-	if err != nil {
-		return err
-	}
-	fsm, log := c.fsm.appendTo(nil), manifest.Append(nil)
-	begin := binary.AppendUvarint(nil, uint64(len(fsm)))
-	middle, windows := entry.AppendBytes(nil, log), c.appendWindows(nil)
-	size := len(begin) + len(fsm) + len(middle) + len(windows)
-	begin = append(binary.AppendUvarint([]byte{stateVersion}, uint64(size)), begin...)
-	for _, b := range [][]byte{begin, fsm, middle, windows, chain.AppendTo(nil)} {
-		if _, err := w.Write(b); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *pendingSnapshot) appendWindows(b []byte) []byte {
-	all := slices.Concat(c.windows...)
-	slices.SortFunc(all, func(a, b windowState) int {
-		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.part, b.part))
-	})
-	n := 0
-	for i := range all {
-		n += len(all[i].data) + 3*binary.MaxVarintLen32
-	}
-	b = binary.AppendUvarint(slices.Grow(b, n), uint64(len(all)))
-	for _, w := range all {
-		b = binary.AppendUvarint(b, uint64(w.group))
-		b = binary.AppendUvarint(b, uint64(w.part))
-		b = entry.AppendBytes(b, w.data)
-	}
-	return b
+	return list.Windows
 }
 
 // appendTo encodes the machine's tables; equal machines give equal bytes.
-func (m *fsm) appendTo(b []byte) []byte { return m.snapshot().appendTo(b) }
+func (m *fsm) appendTo(b []byte) []byte { return m.snapshot().AppendTo(b) }
 
 // Optional sections that follow the producer state, each a kind byte and its content.
 const (
@@ -174,43 +75,16 @@ func (m *fsm) decodeParts(d *entry.Decoder) {
 	}
 }
 
-// snapshotState is a decoded checkpoint payload, without the KV data.
-type snapshotState struct {
-	fsm      []byte
-	manifest *log.Manifest
-	windows  []windowState
-
-	chain kvstate.Chain // files that hold the KV data
-}
-
-func decodeSnapshot(b []byte) (*snapshotState, error) {
-	d := entry.Decoder{B: b}
-	sv := &snapshotState{fsm: d.Bytes()}
-	manifest := d.Bytes()
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		sv.windows = append(sv.windows, windowState{GroupID(d.Uvarint()), PartitionID(d.Uvarint()), d.Bytes()})
-	}
-	if d.Err != nil {
-		return nil, d.Err
-	}
-	m, rest, err := log.DecodeManifest(manifest)
-	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%w: %d bytes after the manifest", entry.ErrFormat, len(rest))
-	}
-	sv.manifest = m
-	return sv, err
-}
-
 // restore fills an empty machine, whose log is open on the same manifest, and
 // tells the shards.
-func (m *fsm) restore(sv *snapshotState) error {
+func (m *fsm) restore(sv *snapshot.State) error {
 	m.prop.skip()
-	if sv.fsm == nil {
+	if sv.Tables == nil {
 		return nil // nothing was ever saved
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
-	d := &entry.Decoder{B: sv.fsm}
+	d := &entry.Decoder{B: sv.Tables}
 	m.time, m.sequence = d.Varint(), int32(d.Varint())
 	m.nextPartition, m.nextGroup = PartitionID(d.Uvarint()), GroupID(d.Uvarint())
 	for n := d.Count(16); n > 0 && d.Err == nil; n-- {
@@ -221,14 +95,14 @@ func (m *fsm) restore(sv *snapshotState) error {
 	if d.Err != nil {
 		return d.Err
 	}
-	for _, ws := range sv.windows {
-		g, p := m.groups[ws.group], m.parts[ws.part]
+	for _, ws := range sv.Windows {
+		g, p := m.groups[ws.Group], m.parts[ws.Partition]
 		if g == nil || p == nil {
-			return fmt.Errorf("%w: window of group %d on partition %d", entry.ErrFormat, ws.group, ws.part)
+			return fmt.Errorf("%w: window of group %d on partition %d", entry.ErrFormat, ws.Group, ws.Partition)
 		}
-		w, rest, err := sharegroup.Decode(ws.data)
+		w, rest, err := sharegroup.Decode(ws.Data)
 		if err != nil || len(rest) > 0 {
-			return fmt.Errorf("%w: window of group %d: %w", entry.ErrFormat, ws.group, err)
+			return fmt.Errorf("%w: window of group %d: %w", entry.ErrFormat, ws.Group, err)
 		}
 		m.addWindow(g, p, w)
 	}
@@ -342,9 +216,9 @@ func (m *fsm) snapshot() *fsmSnapshot {
 	return f
 }
 
-// appendTo encodes the tables; equal machines give equal bytes. It is for one
-// goroutine at a time, any.
-func (f *fsmSnapshot) appendTo(b []byte) []byte {
+// AppendTo encodes the tables; equal machines give equal bytes. It is not safe for
+// concurrent use.
+func (f *fsmSnapshot) AppendTo(b []byte) []byte {
 	slices.SortFunc(f.topics, func(a, b topicSnapshot) int { return slices.Compare(a.id[:], b.id[:]) })
 	b = slices.Grow(b, f.size())
 	b = append(b, f.head...)
@@ -393,107 +267,21 @@ func (f *fsmSnapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
 	return b
 }
 
-// keptState lists the files that a retained checkpoint needs.
-type keptState struct {
-	manifest *log.Manifest
-	chain    kvstate.Chain
-}
+// Lock implements snapshot.Machine.
+func (m *fsm) Lock() { m.mu.Lock() }
 
-func manifests(kept []keptState) []*log.Manifest {
-	out := make([]*log.Manifest, len(kept))
-	for i := range kept {
-		out[i] = kept[i].manifest
-	}
-	return out
-}
+// Unlock implements snapshot.Machine.
+func (m *fsm) Unlock() { m.mu.Unlock() }
 
-// loadSnapshot loads the newest intact checkpoint with its KV state, and the file list
-// of the previous one for fallback. Corrupt checkpoints are set aside. Without any, the
-// state is empty and the caller must check that the log is complete.
-func loadSnapshot(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta, *snapshotState, []keptState, error) {
-	for {
-		meta, r, err := store.Latest()
-		if errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrCorrupt) {
-			sv := &snapshotState{manifest: &log.Manifest{}}
-			kept := []keptState{{manifest: sv.manifest}}
-			return checkpoint.Meta{}, sv, kept, keys.Empty()
-		}
-		if err != nil {
-			return meta, nil, nil, err
-		}
-		sv, rest, err := readSnapshot(r, meta.Size)
-		if err == nil {
-			err = keys.Load(sv.chain, rest, meta.Index)
-		}
-		err = errors.Join(err, r.Close())
-		if errors.Is(err, keyfile.ErrCorrupt) {
-			if err := store.Quarantine(meta.ID(), err); err != nil {
-				return meta, nil, nil, err
-			}
-			continue
-		}
-		if err != nil {
-			return meta, nil, nil, fmt.Errorf("checkpoint %s: %w", meta.ID(), err)
-		}
-		kept := append(olderSnapshot(store), keptState{sv.manifest, sv.chain})
-		return meta, sv, kept, nil
-	}
-}
+// Log returns the current log. Restore replaces it.
+func (m *fsm) Log() *log.Log { return m.logRef.Load() }
 
-// olderSnapshot returns the files of the previous checkpoint, or none if it is
-// unreadable.
-func olderSnapshot(store *checkpoint.Store) []keptState {
-	list := store.List()
-	if len(list) < 2 {
-		return nil
-	}
-	meta, r, err := store.Read(list[1].ID())
-	if err != nil {
-		return nil
-	}
-	defer r.Close()
-	sv, _, err := readSnapshot(r, meta.Size)
-	if err != nil {
-		return nil
-	}
-	return []keptState{{sv.manifest, sv.chain}}
-}
+// Unflushed returns the bytes applied since the last flush began.
+func (m *fsm) Unflushed() int64 { return m.sinceFlush.Load() }
 
-// readSnapshot reads the state at the start of a payload. The returned reader continues
-// with any inline KV data.
-func readSnapshot(r io.Reader, size int64) (*snapshotState, *bufio.Reader, error) {
-	br := bufio.NewReaderSize(io.LimitReader(r, size), 64<<10)
-	version, err := br.ReadByte()
-	if err != nil {
-		return nil, nil, entry.Truncated(err)
-	}
-	if version != stateVersion {
-		return nil, nil, fmt.Errorf("%w: state version %d, want %d", entry.ErrFormat, version, stateVersion)
-	}
-	state, err := readBytes(br, size)
-	if err != nil {
-		return nil, nil, err
-	}
-	sv, err := decodeSnapshot(state)
-	if err != nil {
-		return nil, nil, err
-	}
-	sv.chain, err = kvstate.ReadChain(br)
-	return sv, br, err
-}
-
-// readBytes reads a length-prefixed byte string.
-func readBytes(r *bufio.Reader, limit int64) ([]byte, error) {
-	n, err := binary.ReadUvarint(r)
-	if err != nil {
-		return nil, entry.Truncated(err)
-	}
-	if n > uint64(limit) {
-		return nil, fmt.Errorf("%w: %d bytes", entry.ErrFormat, n)
-	}
-	b := make([]byte, n)
-	if _, err := io.ReadFull(r, b); err != nil {
-		return nil, entry.Truncated(err)
-	}
-	return b, nil
+// AddUnflushed counts an abandoned snapshot's log as unflushed again.
+func (m *fsm) AddUnflushed(bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.nextFlush = m.sinceFlush.Add(bytes) + m.flushBytes/4
 }

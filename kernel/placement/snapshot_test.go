@@ -31,7 +31,7 @@ func TestSnapshotIsImmutable(t *testing.T) {
 		t.Fatal("setup: the commands did not change the FSM")
 	}
 	for range 2 { // a checkpoint may be retried
-		if !bytes.Equal(want, f.appendTo(nil)) {
+		if !bytes.Equal(want, f.AppendTo(nil)) {
 			t.Fatal("encoded snapshot differs from the state at which it was taken")
 		}
 	}

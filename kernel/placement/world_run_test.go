@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
@@ -223,7 +224,7 @@ func (n *wlife) some(k int) {
 	case k < 96:
 		n.g.prop.command(flushCommand()) //nolint:errcheck // fails without leadership
 	case k < 97:
-		if ids := chooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // a new leader may not know that a follower needs these segments
+		if ids := snapshot.ChooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // a new leader may not know that a follower needs these segments
 			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case k < 99:

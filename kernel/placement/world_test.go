@@ -194,7 +194,7 @@ func (n *wlife) open() error {
 	if meta.Index > 0 {
 		w.seen.restored++
 	}
-	g.prop.log, g.flusher.log = n, n
+	g.prop.log, g.snapshots.Raft = n, n
 	g.fetcher.SetInstall(n.install)
 	return nil
 }
@@ -308,7 +308,7 @@ func (n *wlife) step(part int) (busy bool) {
 const wparts = 8
 
 func (n *wlife) flush() {
-	_, err := n.g.flusher.step()
+	_, err := n.g.snapshots.Step()
 	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fsm.fetcher != nil {
 		n.w.failf("node %d: flush: %v", n.i, err)
 	}

@@ -1,0 +1,109 @@
+package snapshot
+
+import (
+	"io/fs"
+	"slices"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+)
+
+// keptCheckpoints is how many checkpoints are kept.
+const keptCheckpoints = 2
+
+// keep records a new checkpoint's files and returns those of all retained checkpoints.
+func (w *Writer) keep(j *Job, state Files) []Files {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.queue) > 0 && w.queue[0] == j { // else another state was restored meanwhile
+		w.kept = append(w.kept, state)
+		w.kept = w.kept[max(0, len(w.kept)-keptCheckpoints):]
+	}
+	return slices.Clone(w.kept)
+}
+
+// Kept returns the files of the retained checkpoints, newest last.
+func (w *Writer) Kept() []Files {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.kept)
+}
+
+// clean deletes files that no retained checkpoint needs. The log is kept from the older
+// checkpoint, for fallback. Failures only cost disk space until the next call.
+func (w *Writer) clean(kept []Files) {
+	kept, oldest := w.withHolds(kept)
+	if err := w.Machine.Log().Sweep(Manifests(kept)...); err != nil {
+		w.Logger.Warn().Err(err).Msg("failed to delete old segment files; will retry at the next checkpoint")
+	}
+	if err := w.Keys.Sweep(KVFiles(kept)); err != nil {
+		w.Logger.Warn().Err(err).Msg("failed to delete old KV files; will retry at the next checkpoint")
+	}
+	if err := w.Keys.PurgeTombstones(oldest); err != nil {
+		w.Logger.Warn().Err(err).Msg("failed to purge KV tombstones; will retry at the next checkpoint")
+	}
+	if err := w.Raft.TruncatePrefix(oldest); err != nil {
+		w.Logger.Warn().Err(err).Msg("failed to truncate the log; will retry at the next checkpoint")
+	}
+}
+
+// Hold protects a checkpoint, its files and the log after it from deletion.
+type Hold struct {
+	Checkpoint checkpoint.Meta
+
+	writer *Writer
+	state  Files
+	unpin  func()
+
+	mu  sync.Mutex
+	log bool // the log is still protected
+}
+
+// Hold protects the newest checkpoint. It returns CodeUnavailable if there is none.
+func (w *Writer) Hold() (*Hold, error) {
+	w.mu.Lock() // prevents later checkpoints from deleting this one
+	defer w.mu.Unlock()
+	state := w.kept[len(w.kept)-1]
+	for _, m := range w.Store.List() {
+		if m.Index == state.Manifest.Index {
+			h := &Hold{Checkpoint: m, writer: w, state: state, log: true, unpin: w.Store.Pin(m.ID())}
+			w.holds = append(w.holds, h)
+			return h, nil
+		}
+	}
+	return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "there is no checkpoint yet: %v", fs.ErrNotExist)
+}
+
+// ReleaseLog lets the log be truncated. The files stay protected.
+func (h *Hold) ReleaseLog() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.log = false
+}
+
+// Release ends the protection.
+func (h *Hold) Release() {
+	h.unpin()
+	w := h.writer
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.holds = slices.DeleteFunc(w.holds, func(o *Hold) bool { return o == h })
+}
+
+// withHolds prepends the protected checkpoints to the retained ones and returns the
+// index from which the log is needed.
+func (w *Writer) withHolds(kept []Files) (all []Files, oldest uint64) {
+	oldest = kept[0].Manifest.Index
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, h := range w.holds {
+		all = append(all, h.state)
+		h.mu.Lock()
+		if h.log {
+			oldest = min(oldest, h.state.Manifest.Index)
+		}
+		h.mu.Unlock()
+	}
+	return append(all, kept...), oldest
+}
