@@ -52,6 +52,10 @@ var storeUsers = []string{
 	"kernel/consumergroup", "kernel/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 
+// storeLayers orders the packages in kernel/placement/internal. Each may import only earlier
+// ones, and none may import kernel/placement.
+var storeLayers = []string{"entry", "dedup", "kvstate", "repair", "snapshot", "fsm"}
+
 // publicKernelOnly lists directories that may import the packages in exact, but not
 // their subpackages.
 var (
@@ -107,6 +111,11 @@ func under(folder, prefix string) bool {
 }
 
 func allowed(folder, imported string) bool {
+	const internal = "kernel/placement/internal/"
+	if layer, ok := strings.CutPrefix(folder, internal); ok && under(imported, "kernel/placement") {
+		below := slices.Index(storeLayers, strings.TrimPrefix(imported, internal))
+		return below >= 0 && below < slices.Index(storeLayers, layer)
+	}
 	if under(folder, "kernel") && under(imported, "kernel/placement") {
 		return slices.ContainsFunc(storeUsers, func(user string) bool { return under(folder, user) })
 	}

@@ -18,7 +18,7 @@ type Backlog struct {
 // Backlog measures a share group's backlog. It does not wait for the shard, but may read
 // one record per partition from disk.
 func (g *Group) Backlog(id GroupID) (b Backlog) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	ready, held, _, _, _ := g.Stats(id)
 	if sh == nil || ready+held == 0 {
 		return b
@@ -29,12 +29,12 @@ func (g *Group) Backlog(id GroupID) (b Backlog) {
 	}
 	var span int64 // records from the ack floors on, settled or not
 	for _, w := range *windows {
-		floor, end := max(w.stat.floor.Load(), w.part.log.Start()), w.part.log.End()
+		floor, end := max(w.stat.floor.Load(), w.part.Log.Start()), w.part.Log.End()
 		if floor >= end {
 			continue
 		}
 		span += end - floor
-		b.Bytes += w.part.log.BytesFrom(floor)
+		b.Bytes += w.part.Log.BytesFrom(floor)
 		if at := w.timestampAt(floor); at > 0 && (b.Oldest == 0 || at < b.Oldest) {
 			b.Oldest = at
 		}
@@ -47,12 +47,12 @@ func (g *Group) Backlog(id GroupID) (b Backlog) {
 
 // Backlog measures the records from offset on.
 func (p *Partition) Backlog(offset int64) Backlog {
-	return Backlog{Bytes: p.p.log.BytesFrom(offset), Oldest: p.p.timestampAt(offset)}
+	return Backlog{Bytes: p.p.Log.BytesFrom(offset), Oldest: p.p.timestampAt(offset)}
 }
 
 // timestampAt returns the timestamp of the first record at or after offset, or 0.
 func (p *partition) timestampAt(offset int64) int64 {
-	c := p.log.Cursor()
+	c := p.Log.Cursor()
 	defer c.Release()
 	c.SeekTo(offset)
 	v, err := c.Next()
@@ -90,7 +90,7 @@ type Activity struct {
 
 // Activity returns a share group's statistics since the process started. It is cheap.
 func (g *Group) Activity(id GroupID) Activity {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
 		return Activity{}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -19,7 +20,7 @@ func queueFlushes(t *testing.T, g *Group, set *TargetSet) {
 	t.Helper()
 	publish(t, g, set, 0, 1)
 	for ctx := soon(t); !g.snapshots.Behind(); {
-		_, err := g.do(ctx, flushCommand())
+		_, err := g.do(ctx, fsm.FlushCommand())
 		must(t, err)
 	}
 }

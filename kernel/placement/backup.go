@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -45,7 +46,7 @@ type BackupFile struct {
 // Checkpoint requests an immediate flush and returns a log index that covers it and
 // everything confirmed before. It returns CodeUnavailable on a follower.
 func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
-	if _, err := g.do(ctx, flushCommand()); err != nil {
+	if _, err := g.do(ctx, fsm.FlushCommand()); err != nil {
 		return 0, err
 	}
 	return g.Raft().DispatchedIndex(), nil
@@ -86,7 +87,7 @@ func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
 
 // list names the files.
 func (b *Backup) list() error {
-	dir, records := b.group.cfg.Dir, b.group.fsm.logRef.Load()
+	dir, records := b.group.cfg.Dir, b.group.fsm.Log()
 	add := func(segment uint64, name ...string) {
 		rel := path.Join(name...)
 		b.Files = append(b.Files, BackupFile{Name: rel, Path: path.Join(dir, rel), segment: segment})
@@ -132,7 +133,7 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 	if f.segment == 0 {
 		return nil
 	}
-	err := b.group.fsm.logRef.Load().CheckPaced(f.segment, pace)
+	err := b.group.fsm.Log().CheckPaced(f.segment, pace)
 	switch {
 	case err == nil || !errors.Is(err, log.ErrCorrupt):
 		return err

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // Batch proposes changes to topics and share groups without waiting for each, so that they
@@ -21,7 +22,7 @@ type Batch struct {
 type batchCommand struct {
 	body   []byte
 	topics []kernel.TopicID // see changes
-	result <-chan commandResult
+	result <-chan fsm.CommandResult
 }
 
 // NewBatch returns an empty batch that fails unless this node leads in term.
@@ -38,18 +39,18 @@ func (b *Batch) CreatePartitions(topic *kernel.Topic, r kernel.Retention, revisi
 	for i := range specs {
 		specs[i] = PartitionSpec{Index: int32(i), Retention: r, Ordered: topic.Kind == kernel.Filter || topic.Kind == kernel.Linked}
 	}
-	b.add(createPartitionsCommand(topic.ID, specs, revision))
+	b.add(fsm.CreatePartitionsCommand(topic.ID, specs, revision))
 }
 
 // SetRetention replaces the retention of a topic, unless a higher revision was applied.
 func (b *Batch) SetRetention(topic kernel.TopicID, r kernel.Retention, revision uint64) {
-	b.add(setRetentionCommand(topic, r, revision), topic)
+	b.add(fsm.SetRetentionCommand(topic, r, revision), topic)
 }
 
 // DropTopic removes a topic with its share groups. Consumers get Ended and readers
 // CodeDropped. Later appends to it are confirmed and discarded.
 func (b *Batch) DropTopic(topic kernel.TopicID, revision uint64) {
-	b.add(topicCommand(cmdDropTopic, topic, revision))
+	b.add(fsm.DropTopicCommand(topic, revision))
 }
 
 // CreateGroup creates a share group, unless its topic has one of that name. It may read the
@@ -60,7 +61,7 @@ func (b *Batch) CreateGroup(spec GroupSpec, revision uint64) {
 		b.err = err
 		return
 	}
-	if b.add(body, spec.changing()...); spec.Limits != nil {
+	if b.add(body, changedTopics(&spec)...); spec.Limits != nil {
 		b.limited = append(b.limited, spec.Topic)
 	}
 }
@@ -73,14 +74,14 @@ func (b *Batch) Configure(info GroupInfo, owner bool, l kernel.Limits, revision 
 		return
 	}
 	if owner != info.Spec.Owner {
-		b.add(setOwnerCommand(info.ID, owner), info.Spec.Topic)
+		b.add(fsm.SetOwnerCommand(info.ID, owner), info.Spec.Topic)
 	}
-	b.add(setLimitsCommand(info.ID, &l, revision))
+	b.add(fsm.SetLimitsCommand(info.ID, &l, revision))
 	b.limited = append(b.limited, info.Spec.Topic)
 }
 
 // DropGroup removes a share group. Its consumers get Ended.
-func (b *Batch) DropGroup(id GroupID, revision uint64) { b.add(dropGroupCommand(id, revision)) }
+func (b *Batch) DropGroup(id GroupID, revision uint64) { b.add(fsm.DropGroupCommand(id, revision)) }
 
 // Commit proposes the changes. It returns when they are applied and new limits are enforced,
 // with the first error if any change failed.
@@ -99,17 +100,45 @@ func (b *Batch) Commit(ctx context.Context) error {
 		c.result = p.request(p.entryFor(len(c.body)), c.body, c.topics...)
 	}
 	p.mu.Unlock()
-	p.sendDue()
+	p.SendDue()
 	for _, c := range b.commands {
 		_, err := result(ctx, c.result)
 		b.err = cmp.Or(b.err, err)
 	}
 	var last *shard
 	for _, id := range b.limited {
-		if t := b.g.fsm.topic(id); t != nil && t.shard != last {
+		if t := b.g.topic(id); t != nil && t.shard != last {
 			last = t.shard
 			last.call(func() {})
 		}
 	}
 	return b.err
+}
+
+// createCommand encodes a group creation. The leader resolves the start position, so
+// replicas apply plain offsets.
+func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
+	if spec.Limits != nil {
+		if err := checkLimits(spec.Limits); err != nil {
+			return nil, err
+		}
+	}
+	t := g.topic(spec.Topic)
+	switch kind := spec.Start.Kind; {
+	case kind == kernel.AtStart, kind == kernel.AtEnd: // the state machine resolves these exactly
+		spec.FromStart, spec.Start.Kind = kind == kernel.AtStart, 0
+	case t == nil: // the same batch creates the topic, so it is empty
+		spec.Start.Kind = 0
+	}
+	if spec.Start.Kind == 0 {
+		if spec.Limits == nil {
+			return fsm.CreateGroupCommand(spec, revision), nil
+		}
+		return fsm.CreateLimitedCommand(spec, revision), nil
+	}
+	offsets, err := g.positions(t, spec.Start)
+	if err != nil {
+		return nil, err
+	}
+	return fsm.CreateAtCommand(spec, offsets, revision), nil
 }

@@ -44,10 +44,10 @@ func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err e
 	}
 	p, m := part.p, g.fsm
 	windows := make(chan uint64, 1)
-	m.mu.Lock()
-	c.Index, c.Start, c.End = m.index, p.log.Start(), p.log.End()
+	m.Lock()
+	c.Index, c.Start, c.End = m.Index(), p.Log.Start(), p.Log.End()
 	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.state.shares, p) })
-	m.mu.Unlock()
+	m.Unlock()
 	if !asked {
 		return c, errStopped
 	}
@@ -79,20 +79,20 @@ func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err e
 func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
 	m := g.fsm
 	keys := make(chan uint64, 1)
-	sums := make([]chan uint64, len(m.shards))
-	parts := make([][]snapshot.Window, len(m.shards))
-	m.mu.Lock()
-	c.Index = m.index
-	tables := m.appendTo(nil)
-	for i, s := range m.shards {
+	sums := make([]chan uint64, len(g.shards))
+	parts := make([][]snapshot.Window, len(g.shards))
+	m.Lock()
+	c.Index = m.Index()
+	tables := m.Snapshot().AppendTo(nil)
+	for i, s := range g.shards {
 		sums[i] = make(chan uint64, 1)
 		s.ask(func() {
 			parts[i] = s.durable()
 			sums[i] <- 0
 		})
 	}
-	m.out.box.post(task{call: func() { keys <- g.keyed.Sum() }})
-	m.mu.Unlock()
+	g.out.box.post(task{call: func() { keys <- g.keyed.Sum() }})
+	m.Unlock()
 	for _, ch := range sums {
 		if _, err := receive(ctx, ch); err != nil {
 			return c, err
@@ -116,11 +116,11 @@ func receive(ctx context.Context, ch <-chan uint64) (uint64, error) {
 // windowSum checksums a partition's windows in group order. It runs on their shard.
 func windowSum(shares []*shareGroup, p *partition) uint64 {
 	shares = slices.Clone(shares)
-	slices.SortFunc(shares, func(a, b *shareGroup) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(shares, func(a, b *shareGroup) int { return cmp.Compare(a.ID, b.ID) })
 	var b []byte
 	for _, sh := range shares {
-		if w := sh.window(p.index); w != nil {
-			b = binary.BigEndian.AppendUint64(b, uint64(sh.id))
+		if w := sh.window(p.Index); w != nil {
+			b = binary.BigEndian.AppendUint64(b, uint64(sh.ID))
 			b = w.AppendTo(b)
 		}
 	}

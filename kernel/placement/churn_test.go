@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // churn creates, changes and drops its own topics and share groups during a history. It
@@ -19,7 +20,7 @@ type churn struct {
 	revision uint64
 	now      churnState // confirmed state
 	then     churnState // state once the in-flight entry is applied
-	entry    []<-chan commandResult
+	entry    []<-chan fsm.CommandResult
 	ids      map[string]uint64 // by name; IDs are never reused
 	names    map[string]string // inverse of ids
 }
@@ -57,14 +58,14 @@ func (s churnState) clone() churnState {
 func (c *churn) act() {
 	h := c.h
 	if h.g.prop.running == 0 {
-		c.command(barrierCommand()) // the next commands are batched while this one is in flight
+		c.command(fsm.BarrierCommand()) // the next commands are batched while this one is in flight
 	}
 	c.then, c.entry = c.now.clone(), nil
 	n := 2 + h.rng.Intn(5)
 	flushAt := h.rng.Intn(n + 2) // n or more means no flush
 	for i := range n {
 		if i == flushAt {
-			c.entry = append(c.entry, c.command(flushCommand()))
+			c.entry = append(c.entry, c.command(fsm.FlushCommand()))
 		}
 		if body := c.draw(); body != nil {
 			c.entry = append(c.entry, c.command(body))
@@ -75,7 +76,7 @@ func (c *churn) act() {
 	}
 }
 
-func (c *churn) command(body []byte) <-chan commandResult {
+func (c *churn) command(body []byte) <-chan fsm.CommandResult {
 	ch, err := c.h.g.prop.command(body)
 	if err != nil {
 		c.h.failf("churn: %v", err)
@@ -108,12 +109,12 @@ func (c *churn) draw() []byte {
 	switch h.rng.Intn(6) {
 	case 0:
 		delete(c.then, n)
-		return topicCommand(cmdDropTopic, churnID(n), c.revision)
+		return fsm.DropTopicCommand(churnID(n), c.revision)
 	case 1:
 		t := c.then[n]
 		t.retention = kernel.Retention{Age: time.Duration(1+h.rng.Intn(100)) * time.Hour}
 		c.then[n] = t
-		return setRetentionCommand(churnID(n), t.retention, c.revision)
+		return fsm.SetRetentionCommand(churnID(n), t.retention, c.revision)
 	case 2, 3:
 		if body := c.changeGroup(n); body != nil {
 			return body
@@ -122,7 +123,7 @@ func (c *churn) draw() []byte {
 	c.groups++
 	name, owner := fmt.Sprint("g", c.groups), h.rng.Intn(2) == 0
 	c.then[n].groups[name] = owner
-	return createGroupCommand(GroupSpec{
+	return fsm.CreateGroupCommand(GroupSpec{
 		Topic: churnID(n), Address: kernel.GroupAddress{Tenant: "/", Group: name}, Owner: owner, FromStart: true,
 	}, c.revision)
 }
@@ -135,7 +136,7 @@ func (c *churn) create() []byte {
 	for i := range specs {
 		specs[i] = PartitionSpec{Index: int32(i), Retention: t.retention}
 	}
-	return createPartitionsCommand(churnID(c.topics), specs, c.revision)
+	return fsm.CreatePartitionsCommand(churnID(c.topics), specs, c.revision)
 }
 
 // changeGroup changes or drops a group whose ID is known.
@@ -147,10 +148,10 @@ func (c *churn) changeGroup(n int) []byte {
 		case !ok:
 		case c.h.rng.Intn(2) == 0:
 			delete(groups, name)
-			return dropGroupCommand(GroupID(id), c.revision)
+			return fsm.DropGroupCommand(GroupID(id), c.revision)
 		default:
 			groups[name] = !groups[name]
-			return setOwnerCommand(GroupID(id), groups[name])
+			return fsm.SetOwnerCommand(GroupID(id), groups[name])
 		}
 	}
 	return nil
@@ -168,8 +169,8 @@ func (c *churn) resolve() {
 	for _, ch := range c.entry {
 		select {
 		case res := <-ch:
-			if res.err != nil {
-				c.h.failf("churn: %v", res.err)
+			if res.Err != nil {
+				c.h.failf("churn: %v", res.Err)
 			}
 		default:
 			return // the next check determines the outcome
@@ -180,26 +181,26 @@ func (c *churn) resolve() {
 
 // check verifies that the FSM has the state from before or after the in-flight entry.
 func (c *churn) check() {
-	m := c.h.g.fsm
 	got := churnState{}
-	for id, t := range m.topics {
-		for _, p := range t.parts {
-			c.identify("partition", fmt.Sprintf("partition %v/%d", id, p.index), uint64(p.id))
+	for _, t := range c.h.g.Topics() {
+		id, groups := t.ID, c.h.g.GroupsOf(t.ID)
+		for _, p := range t.Partitions {
+			c.identify("partition", fmt.Sprintf("partition %v/%d", id, p.Index), uint64(p.ID))
 		}
-		for _, g := range t.groups {
-			c.identify("group", c.groupName(id, g.spec.Address.Group), uint64(g.id))
+		for _, g := range groups {
+			c.identify("group", c.groupName(id, g.Spec.Address.Group), uint64(g.ID))
 		}
 		if id[15] != churnMark {
 			continue
 		}
-		ct := churnTopic{parts: len(t.parts), groups: map[string]bool{}}
-		for _, p := range t.parts {
-			ct.retention = p.retention
+		ct := churnTopic{parts: len(t.Partitions), groups: map[string]bool{}}
+		for _, p := range t.Partitions {
+			ct.retention = p.Retention
 		}
-		for _, g := range t.groups {
-			ct.groups[g.spec.Address.Group] = g.spec.Owner
-			if len(g.windows) != len(t.parts) {
-				c.h.failf("churn: group %d has %d windows, want %d (one per partition)", g.id, len(g.windows), len(t.parts))
+		for _, g := range groups {
+			ct.groups[g.Spec.Address.Group] = g.Spec.Owner
+			if n := len(c.h.g.shareGroup(g.ID).windows); n != len(t.Partitions) {
+				c.h.failf("churn: group %d has %d windows, want %d (one per partition)", g.ID, n, len(t.Partitions))
 			}
 		}
 		got[int(id[0])<<8|int(id[1])] = ct

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -20,7 +21,8 @@ type task struct {
 }
 
 // completer finishes resolved proposals in order: it writes KV state, runs publish
-// completions and sends command results. It runs on one goroutine.
+// completions and sends command results. It runs on one goroutine, and implements
+// fsm.Completer.
 type completer struct {
 	box    mailbox[task]
 	write  func([]kvstate.Write) error // keyed writes of entries, in their order
@@ -29,6 +31,8 @@ type completer struct {
 	commit prometheus.Observer
 	clock  clock
 	manual bool // callers step it themselves, as in tests
+
+	added []task // from the state machine, until Post; guarded by its lock
 
 	flush  []kernel.Completion // completions called in this step
 	marked map[kernel.Completion]struct{}
@@ -50,8 +54,22 @@ func (c *completer) post(flights ...*proposal) {
 	}
 }
 
-// run runs fn in order with the proposals and returns its result.
-func (c *completer) run(fn func() error) error {
+func (c *completer) Add(p fsm.Proposal) { c.added = append(c.added, task{proposal: p.(*proposal)}) }
+
+func (c *completer) AddPuts(index uint64, puts []byte) {
+	c.Add(&proposal{Outcome: fsm.Outcome{Index: index, Puts: [][]byte{puts}}})
+}
+
+func (c *completer) AddCall(fn func()) { c.added = append(c.added, task{call: fn}) }
+
+func (c *completer) Post() {
+	c.box.post(c.added...)
+	clear(c.added)
+	c.added = c.added[:0]
+}
+
+// Run runs fn in order with the proposals and returns its result.
+func (c *completer) Run(fn func() error) error {
 	done := make(chan error, 1)
 	if !c.box.post(task{call: func() { done <- fn() }}) {
 		return errStopped
@@ -77,8 +95,8 @@ func (c *completer) step() bool {
 		}
 		n, err := c.writeKeyed(errands[i:])
 		for _, e := range errands[i : i+n] {
-			if err != nil && len(e.proposal.keyed) > 0 {
-				e.proposal.err = err
+			if err != nil && len(e.proposal.Puts) > 0 {
+				e.proposal.Err = err
 			}
 			c.answer(e.proposal, now)
 			c.done = append(c.done, e.proposal)
@@ -105,13 +123,13 @@ func (c *completer) writeKeyed(list []task) (n int, err error) {
 	for n < len(list) && list[n].call == nil && size < maxKeyedWrite {
 		f := list[n].proposal
 		n++
-		if len(f.keyed) == 0 {
+		if len(f.Puts) == 0 {
 			continue
 		}
-		for _, put := range f.keyed {
+		for _, put := range f.Puts {
 			size += len(put)
 		}
-		c.writes = append(c.writes, kvstate.Write{Index: f.index, Puts: f.keyed})
+		c.writes = append(c.writes, kvstate.Write{Index: f.Index, Puts: f.Puts})
 	}
 	if len(c.writes) == 0 {
 		return n, nil
@@ -129,7 +147,7 @@ func (c *completer) writeKeyed(list []task) (n int, err error) {
 }
 
 func (c *completer) answer(f *proposal, now int64) {
-	if f.proposedAt != 0 && f.err == nil {
+	if f.proposedAt != 0 && f.Err == nil {
 		c.commit.Observe(time.Duration(now - f.proposedAt).Seconds())
 	}
 	var last kernel.Completion
@@ -145,9 +163,9 @@ func (c *completer) answer(f *proposal, now int64) {
 		if ch == nil {
 			continue // reported through a completion
 		}
-		res := commandResult{err: f.err}
-		if f.err == nil {
-			res = f.answers[i]
+		res := fsm.CommandResult{Err: f.Err}
+		if f.Err == nil {
+			res = f.Answers[i]
 		}
 		ch <- res
 	}

@@ -47,7 +47,7 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if b.tries == 0 || b.tick != s.ticks {
 		b.tries, b.tick = b.tries+1, s.ticks
 	}
-	if corrupt && (b.from <= b.last || b.tries >= corruptionRetries || isPermanent(cause) && w.part.log.SoleReplica()) {
+	if corrupt && (b.from <= b.last || b.tries >= corruptionRetries || isPermanent(cause) && w.part.Log.SoleReplica()) {
 		s.skip(sh, w, b, next, cause)
 		return end + 1
 	}
@@ -56,7 +56,7 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 		sh.group.Grant(m.id, int(last-next+1)) //nolint:errcheck
 	}
 	if b.tries == 1 && !errors.Is(cause, log.ErrDropped) {
-		s.log.Warn().Err(cause).Uint64("partition", uint64(w.part.id)).Int64("offset", next).Msg("failed to read records; delivery is paused and will be retried")
+		s.log.Warn().Err(cause).Uint64("partition", uint64(w.part.ID)).Int64("offset", next).Msg("failed to read records; delivery is paused and will be retried")
 	}
 	sh.blocked = b.tries <= corruptionRetries
 	s.stall(sh)
@@ -75,7 +75,7 @@ func (s *shard) stall(sh *shareGroup) {
 // when they are read.
 func (s *shard) skip(sh *shareGroup, w *window, b *badRange, next int64, cause error) {
 	if b.from > b.last {
-		s.log.Error().Err(cause).Uint64("partition", uint64(w.part.id)).
+		s.log.Error().Err(cause).Uint64("partition", uint64(w.part.ID)).
 			Int64("first", next).Int64("last", b.last).Msg("skipping records lost to disk corruption")
 	}
 	if next < b.from {

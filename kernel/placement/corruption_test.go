@@ -15,7 +15,7 @@ import (
 // of records published.
 func fillSegments(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64) {
 	t.Helper()
-	for len(g.fsm.log.Segments()) < segments {
+	for len(g.fsm.Log().Segments()) < segments {
 		publish(t, g, set, count, count+10)
 		count += 10
 	}
@@ -63,7 +63,7 @@ func TestLostSegment(t *testing.T) {
 			b.each = func(d kernel.Delivery) { mb.Settle(kernel.Accept, 0, d.Offset, d.Offset); mb.Credit(7) }
 			ma.Credit(1)
 			mb.Credit(7)
-			shard := g.fsm.share(id).topic.shard
+			shard := g.shareGroup(id).topic.shard
 			settled := func() bool {
 				ready, held, _ := g.Count(id)
 				return ready == 0 && held == 0
@@ -126,7 +126,7 @@ func TestReadRetriesCountPerRange(t *testing.T) {
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	sh.topic.shard.call(func() {
 		s, w := sh.topic.shard, sh.window(0)
 		for try := 1; try <= corruptionRetries; try++ {
@@ -158,7 +158,7 @@ func TestPermanentCorruptionIsNotRetried(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	m := join(t, g, id, kernel.ConsumerOptions{}, newSink())
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	sh.topic.shard.call(func() {
 		cause := &log.CorruptionError{First: 10, Last: 19, Err: errors.New("flipped"), Permanent: true}
 		if next := sh.topic.shard.unreadable(sh, m, sh.window(0), 10, 14, cause, 0); next != 20 || sh.stalled {

@@ -53,7 +53,7 @@ func (b *DeadLetterBatch) Done(i int, keep bool) {
 }
 
 func newDeadLetterBatch(sh *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
-	b := &DeadLetterBatch{Address: sh.spec.Address, Letters: letters, keep: make([]bool, len(letters)), pending: pending, over: over}
+	b := &DeadLetterBatch{Address: *sh.Address(), Letters: letters, keep: make([]bool, len(letters)), pending: pending, over: over}
 	b.left.Store(int32(len(letters)))
 	return b
 }
@@ -150,7 +150,7 @@ func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending [
 			continue
 		}
 		if w.peekCursor == nil {
-			w.peekCursor = w.part.log.Cursor()
+			w.peekCursor = w.part.Log.Cursor()
 		}
 		w.peekCursor.SeekTo(g.offset)
 		v, err := w.peekCursor.Next()
@@ -234,12 +234,12 @@ func (s *shard) retryDeadLetters() {
 // deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.
 // It drops the record if too many are in flight.
 func (g *Group) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
-	limits, ok := g.Limits(sh.id)
+	limits, ok := g.Limits(sh.ID)
 	if !ok || !limits.DeadLetter {
 		return
 	}
 	if g.under.refused.Add(1) > maxRefused {
-		g.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.spec.Address.DiscardSource())
+		g.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.Address().DiscardSource())
 		g.under.refused.Add(-1)
 		return
 	}
@@ -323,7 +323,7 @@ func (sh *shareGroup) deadLetterCapacity() int64 {
 // dropping those that no queue accepts. It returns the number still pending when ctx
 // ends, which is 0 for a missing group or on a follower.
 func (g *Group) FlushDeadLetters(ctx context.Context, id GroupID) (left int64) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
 		return 0
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // deleteRecordsTries limits how often DeleteRecords proposes its trim. An attempt fails if
@@ -21,25 +22,25 @@ func (g *Group) DeleteRecords(ctx context.Context, id PartitionID, offset int64)
 		return 0, err
 	}
 	p, s := part.p, part.p.topic.shard
-	if end := p.log.End(); offset > end {
-		return 0, kernel.Errorf(kernel.CodeOutOfRange, "partition", fmt.Sprint(p.index), "offset %d is beyond the end, %d", offset, end)
+	if end := p.Log.End(); offset > end {
+		return 0, kernel.Errorf(kernel.CodeOutOfRange, "partition", fmt.Sprint(p.Index), "offset %d is beyond the end, %d", offset, end)
 	} else if offset < 0 {
 		offset = end
 	}
-	for try := 0; p.log.Start() < offset; try++ {
+	for try := 0; p.Log.Start() < offset; try++ {
 		if try == deleteRecordsTries {
 			return 0, err
 		}
 		err = errStopped
 		s.call(func() { err = s.deleteRecords(p, offset) })
-		if _, failed := g.do(ctx, barrierCommand()); failed != nil { // ordered after the trim and pending acks
+		if _, failed := g.do(ctx, fsm.BarrierCommand()); failed != nil { // ordered after the trim and pending acks
 			return 0, failed
 		}
 		if err == nil {
-			err = kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.index), "the topic's groups are being changed; try again")
+			err = kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.Index), "the topic's groups are being changed; try again")
 		}
 	}
-	return p.log.Start(), nil
+	return p.Log.Start(), nil
 }
 
 // deleteRecords proposes a trim to offset if all owner groups have settled the records.
@@ -49,7 +50,7 @@ func (s *shard) deleteRecords(p *partition, offset int64) error {
 	}
 	if _, owned := s.floors(p); owned < offset {
 		s.collect() // propose pending acks, which may allow the next attempt
-		return kernel.Errorf(kernel.CodePrecondition, "partition", fmt.Sprint(p.index),
+		return kernel.Errorf(kernel.CodePrecondition, "partition", fmt.Sprint(p.Index),
 			"a queue or durable subscription has not acknowledged offset %d; consume or purge it first", owned)
 	}
 	p.trim.asked, p.trim.askedAt = max(p.trim.asked, offset), s.ticks

@@ -9,7 +9,7 @@ import (
 // counts, so that followers and log replay do not count them again.
 func (s *shard) countDiscarded(sh *shareGroup, reason kernel.DiscardReason, n int64) {
 	if s.term != 0 && n > 0 {
-		s.discards.Add(reason, n, sh.spec.Address.DiscardSource())
+		s.discards.Add(reason, n, sh.Address().DiscardSource())
 	}
 }
 
@@ -39,13 +39,6 @@ func (s *shard) countFailed(sh *shareGroup, partition int32, d sharegroup.Dead) 
 func (s *shard) countDeleted(sh *shareGroup) {
 	sh.publish()
 	st := &sh.stat
-	appended := max(0, sh.topic.ends.Load()-st.seen.Load())
+	appended := max(0, sh.topic.Ends.Load()-st.seen.Load())
 	s.countDiscarded(sh, kernel.DiscardDeleted, st.ready.Load()+st.held.Load()+appended)
-}
-
-// countDiscarded counts n records of the entry being applied, on the node that proposed it.
-func (m *fsm) countDiscarded(reason kernel.DiscardReason, n int64) {
-	if m.proposal != nil {
-		m.discards.Add(reason, n, kernel.DiscardSource{})
-	}
 }

@@ -311,14 +311,14 @@ func (s *shard) retry(sh *shareGroup) {
 func (s *shard) checkConsumer(m *Consumer) error {
 	switch {
 	case m.share.gone:
-		return kernel.Errorf(kernel.CodeDropped, "group", m.share.spec.Address.Group, "the queue or group was deleted")
+		return kernel.Errorf(kernel.CodeDropped, "group", m.share.Address().Group, "the queue or group was deleted")
 	case m.share.consumers[m.id] != m:
 		return errNotLeading
 	case s.finished:
 		return errStopped
 	case m.pull && m.share.limits.SingleActive && m.share.limits.Quorum:
-		return kernel.Errorf(kernel.CodeLocked, "queue", m.share.spec.Address.Group, "cannot obtain access to locked queue '%s' in vhost '%s'. "+
-			"basic.get operations are not supported by quorum queues with single active consumer", m.share.spec.Address.Group, m.share.spec.Address.Tenant)
+		return kernel.Errorf(kernel.CodeLocked, "queue", m.share.Address().Group, "cannot obtain access to locked queue '%s' in vhost '%s'. "+
+			"basic.get operations are not supported by quorum queues with single active consumer", m.share.Address().Group, m.share.Address().Tenant)
 	}
 	return nil
 }

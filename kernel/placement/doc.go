@@ -6,15 +6,16 @@
 //
 //   - The proposer collects records, settlements and commands in an open entry, and
 //     proposes it when it is full or nothing is in flight.
-//   - The state machine assigns offsets and posts events to the shards. It calls no
-//     adapter and does no I/O.
-//   - A shard owns the share groups of its topics and is the only caller of their
-//     consumers.
+//   - The state machine (internal/fsm) assigns offsets and reports changes as events,
+//     which the dispatcher routes to the shards. It calls no adapter and does no I/O.
+//   - A shard owns the dispatch state of its topics and is the only caller of their
+//     consumers. The types topic, partition and shareGroup add that state to the
+//     replicated types of package fsm.
 //   - The completer writes KV state and runs publish completions.
 //
-// Replicas that apply the same log reach the same state and segment files. They fetch
-// missing files from peers (internal/repair). A leader delivers only while it holds the
-// lease (leadership.go).
+// Replicas that apply the same log reach the same state, and write the same segment files
+// (internal/snapshot). They fetch missing files from peers (internal/repair). A leader
+// delivers only while it holds the lease (leadership.go).
 //
 // Seeded tests step the same code on package raftsim. An in-memory group uses a log that
 // commits immediately. docs/formats/entry.md describes the log entries.

@@ -42,7 +42,7 @@ func (d *drivers) start(g *Group) {
 	if g.snapshots != nil {
 		g.snapshots.Pause, g.fetcher.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(g.fetcher) })
-		d.wg.Go(func() { d.flush(g) })
+		d.wg.Go(func() { g.snapshots.Run(d.ctx, g.prop.unblocked.broadcast) }) // delayed publishers check again after each step
 		d.wg.Go(func() { d.compact(g.compactor) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
@@ -115,9 +115,6 @@ func (d *drivers) time(g *Group) {
 	}
 }
 
-// flush runs the snapshot writer. Delayed publishers check the backlog after each step.
-func (d *drivers) flush(g *Group) { g.snapshots.Run(d.ctx, g.prop.unblocked.broadcast) }
-
 // compact runs the compactor on each wakeup.
 func (d *drivers) compact(c *compactor) {
 	for {
@@ -172,14 +169,7 @@ func (d *drivers) pause(g *Group, err error, tries int) bool {
 	if tries%keyedComplain == 0 {
 		g.cfg.Logger.Error().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
 	}
-	wait := time.NewTimer(keyedRetry)
-	defer wait.Stop()
-	select {
-	case <-wait.C:
-		return true
-	case <-d.ctx.Done():
-		return false
-	}
+	return d.sleep(keyedRetry)
 }
 
 // sleep waits; it returns false when the group stops.
@@ -228,7 +218,7 @@ func (g *Group) tick() {
 	g.checkMembership()
 	g.disk.check()
 	if g.snapshots != nil {
-		g.budget.update(g.fsm.logRef.Load().Segments(), g.shards)
+		g.budget.update(g.fsm.Log().Segments(), g.shards)
 	}
 	switch {
 	case g.snapshots == nil || g.leading.Load() == 0:
@@ -239,7 +229,7 @@ func (g *Group) tick() {
 		signal(g.compactor.wake)
 	}
 	for _, s := range g.shards {
-		s.post([]event{{kind: evTick}})
+		s.ask(s.tick)
 	}
 }
 

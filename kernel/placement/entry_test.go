@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -72,9 +73,6 @@ func TestVersions(t *testing.T) {
 	if _, err := snapshot.Decode([]byte{snapshot.Version + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if err := newStepped(t).fsm.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // an unknown command must not be skipped
-		t.Fatalf("unknown command: got %v, want ErrFormat", err)
-	}
 	if err := r.Reset(append(entry.Header{}.Append(nil), 250)); err != nil || r.Next() || !errors.Is(r.Err, entry.ErrFormat) {
 		t.Fatalf("unknown section: Reset = %v, Err = %v, want nil and ErrFormat", err, r.Err)
 	}
@@ -88,21 +86,21 @@ func FuzzApply(f *testing.F) {
 	b.SetProducer(1, 1, 0)
 	b.Append(numbered(1))
 	f.Add(entry.AppendBatchSection(h, []PartitionID{1, 2}, b.Bytes()))
-	f.Add(entry.AppendCommandSection(h, createPartitionsCommand(topicN(2), []PartitionSpec{{Index: 3}}, 1)))
-	f.Add(entry.AppendCommandSection(h, createGroupCommand(GroupSpec{Topic: topicN(1)}, 1)))
-	f.Add(entry.AppendCommandSection(h, setRetentionCommand(topicN(1), PartitionSpec{}.Retention, 1)))
-	f.Add(entry.AppendCommandSection(h, topicCommand(cmdDropTopic, topicN(1), 1)))
-	f.Add(entry.AppendCommandSection(h, dropGroupCommand(1, 1)))
-	f.Add(entry.AppendCommandSection(h, setOwnerCommand(1, true)))
-	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), flushCommand()))
+	f.Add(entry.AppendCommandSection(h, fsm.CreatePartitionsCommand(topicN(2), []PartitionSpec{{Index: 3}}, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1)}, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), PartitionSpec{}.Retention, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.DropTopicCommand(topicN(1), 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.DropGroupCommand(1, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.SetOwnerCommand(1, true)))
+	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), fsm.FlushCommand()))
 	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
 	f.Add(entry.AppendBatchSection(entry.AppendOnceSection(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
-	f.Add(entry.AppendCommandSection(h, setRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := newStepped(t)
 		s.topic(t, 2)
-		s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
+		s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
 		s.log.entries = append(s.log.entries, fakeEntry{data: data})
 		s.commit(len(s.log.entries)-1, 1)
 	})
@@ -111,14 +109,14 @@ func FuzzApply(f *testing.F) {
 func FuzzState(f *testing.F) {
 	s := newStepped(f)
 	s.topic(f, 2)
-	s.command(f, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
-	state := entry.AppendBytes([]byte{snapshot.Version}, s.fsm.appendTo(nil))
+	s.command(f, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
+	state := entry.AppendBytes([]byte{snapshot.Version}, s.fsm.Snapshot().AppendTo(nil))
 	manifest := log.Manifest{Partitions: []log.PartitionMeta{{ID: 1}, {ID: 2}}}
 	state = entry.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
 	f.Add(append(state, 1, 1, 1, 7, 1, 0, 0, 0, 0, 0, 0))
-	s.fsm.ids.Seen(1, kernel.NewDedupID([]byte("a")), 1)
-	noted := entry.AppendBytes(nil, s.fsm.appendTo(nil))
+	s.fsm.DedupIDs().Seen(1, kernel.NewDedupID([]byte("a")), 1)
+	noted := entry.AppendBytes(nil, s.fsm.Snapshot().AppendTo(nil))
 	f.Add(append(entry.AppendBytes(noted, manifest.Append(nil)), 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		sv, err := snapshot.Decode(data)
@@ -126,13 +124,13 @@ func FuzzState(f *testing.F) {
 			return
 		}
 		g := newGroup(Config{Shards: 1, Boot: 1})
-		g.fsm.log = newVolatileLog()
+		g.fsm.SetLog(newVolatileLog())
 		for _, p := range sv.Manifest.Partitions {
-			if _, err := g.fsm.log.Create(p.ID, p.Start); err != nil {
+			if _, err := g.fsm.Log().Create(p.ID, p.Start); err != nil {
 				return
 			}
 		}
-		if g.fsm.restore(sv) == nil {
+		if g.fsm.Load(sv) == nil {
 			for g.shards[0].step() {
 			}
 		}

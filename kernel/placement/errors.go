@@ -1,6 +1,9 @@
 package placement
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
+)
 
 // Preallocated errors for frequent conditions.
 var (
@@ -8,14 +11,10 @@ var (
 	errNotHeld    = &kernel.Error{Code: kernel.CodeFenced, Detail: "the delivery is no longer in flight"}
 	errStopped    = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the placement group has stopped"}
 	errNotApplied = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the entry was not appended to the Raft log"}
-	errUnknown    = &kernel.Error{Code: kernel.CodeUnknown, Detail: "the outcome is unknown"}
+	errUnknown    = fsm.ErrUnknown
 	errBusy       = kernel.ErrBusy
 	errFull       = kernel.ErrMemoryFull
 	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "free disk space is below disk.low"}
 	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}
 	errTooLarge   = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
 )
-
-func noGroup(id GroupID) error {
-	return kernel.Errorf(kernel.CodeNotFound, "group", "", "there is no share group %d", id)
-}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
@@ -58,7 +59,7 @@ func (s *shard) startFetch(m *Consumer, f *kernel.Fetch) {
 }
 
 func (p *pendingFetch) reads(w *window) bool {
-	_, ok := slices.BinarySearch(p.Partitions, w.part.index)
+	_, ok := slices.BinarySearch(p.Partitions, w.part.Index)
 	return ok
 }
 
@@ -110,7 +111,7 @@ func (s *shard) acquirePartial(sh *shareGroup, m *Consumer, now int64) {
 		if p.left == 0 || !p.reads(w) {
 			continue
 		}
-		if runs, _ := sh.group.AcquireFrom(m.id, w.part.index, p.left, now); len(runs) > 0 {
+		if runs, _ := sh.group.AcquireFrom(m.id, w.part.Index, p.left, now); len(runs) > 0 {
 			s.deliverFetched(sh, m, runs, now)
 			sh.withdrawCredit(m) // missing and expired records are refunded as credit
 			s.queue(sh)
@@ -203,7 +204,7 @@ func (m *Consumer) Held() (n int) {
 // and rejected records. It waits for the shard, but not for the commit: wait does that.
 // A rejected record with a dead letter is archived later, once that is committed.
 func (m *Consumer) Acknowledge(acks []kernel.Ack) (settled int, wait func(context.Context) error, err error) {
-	var committed <-chan commandResult
+	var committed <-chan fsm.CommandResult
 	err = errStopped
 	m.shard.call(func() { settled, committed, err = m.shard.acknowledge(m, acks) })
 	return settled, func(ctx context.Context) error {
@@ -215,7 +216,7 @@ func (m *Consumer) Acknowledge(acks []kernel.Ack) (settled int, wait func(contex
 	}, err
 }
 
-func (s *shard) acknowledge(m *Consumer, acks []kernel.Ack) (settled int, committed <-chan commandResult, err error) {
+func (s *shard) acknowledge(m *Consumer, acks []kernel.Ack) (settled int, committed <-chan fsm.CommandResult, err error) {
 	if err := s.checkConsumer(m); err != nil {
 		return 0, nil, err
 	}
@@ -244,7 +245,7 @@ func (s *shard) acknowledge(m *Consumer, acks []kernel.Ack) (settled int, commit
 	s.queue(sh)
 	if changed {
 		s.collect() // the barrier is ordered after the settlements
-		committed, err = s.prop.commandIn(s.term, barrierCommand())
+		committed, err = s.prop.commandIn(s.term, fsm.BarrierCommand())
 	}
 	return settled, committed, err
 }

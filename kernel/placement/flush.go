@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
@@ -12,11 +13,11 @@ import (
 func (g *Group) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files) *snapshot.Writer {
 	return snapshot.NewWriter(snapshot.Config{
 		Machine: g.fsm, Store: store, Keys: g.keyed, Fetcher: g.fetcher, FlushBytes: g.limits.FlushBytes,
-		Metrics: &g.metrics.Metrics, Logger: g.cfg.Logger,
+		Metrics: &g.metrics.snapshotMetrics, Logger: g.cfg.Logger,
 		Now: g.clock.mono, Alone: g.alone, Sending: g.sent.Any, CheckDisk: g.disk.check,
-		ProposeFlush: g.prop.requestFlush,
+		ProposeFlush: g.prop.RequestFlush,
 		ProposeMerge: func(segments []uint64) error {
-			_, err := g.prop.command(mergeCommand(segments))
+			_, err := g.prop.command(fsm.MergeCommand(segments))
 			return err
 		},
 		CompactFailed: g.compactor.failed,
@@ -24,9 +25,9 @@ func (g *Group) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files
 	}, kept)
 }
 
-// requestFlush proposes a flush. If that fails, a later Apply retries.
-func (p *proposer) requestFlush() {
-	p.command(flushCommand()) //nolint:errcheck // see above
+// RequestFlush proposes a flush. If that fails, a later Apply retries.
+func (p *proposer) RequestFlush() {
+	p.command(fsm.FlushCommand()) //nolint:errcheck // see above
 }
 
 const (
@@ -45,12 +46,12 @@ func (g *Group) finalFlush() {
 	if s == nil || !g.drivers.started || g.leading.Load() == 0 || g.disk.low.Load() || s.Full() || s.Behind() {
 		return
 	}
-	if g.fsm.sinceFlush.Load() < finalFlushBytes && !s.Pending() {
+	if g.fsm.Unflushed() < finalFlushBytes && !s.Pending() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), finalFlushWait)
 	defer cancel()
-	_, err := g.do(ctx, flushCommand())
+	_, err := g.do(ctx, fsm.FlushCommand())
 	if err == nil {
 		err = g.awaitFlush(ctx)
 	}
@@ -64,7 +65,7 @@ func (g *Group) awaitFlush(ctx context.Context) error {
 	for _, s := range g.shards {
 		s.call(func() {}) // each shard adds its part first
 	}
-	if err := g.out.run(func() error { return nil }); err != nil {
+	if err := g.out.Run(func() error { return nil }); err != nil {
 		return err
 	}
 	if err := g.snapshots.Wait(ctx); err != nil {

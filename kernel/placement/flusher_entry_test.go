@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -36,7 +37,7 @@ func TestFlushIncludesEntireEntry(t *testing.T) {
 	queue(t, g, 1, 1, kernel.RetainDay)
 	var second []PartitionID
 	inOneEntry(t, g,
-		func() { g.prop.command(flushCommand()) }, //nolint:errcheck // awaited below
+		func() { g.prop.command(fsm.FlushCommand()) }, //nolint:errcheck // awaited below
 		func() {
 			var err error
 			second, err = g.CreatePartitions(soon(t), topicN(2), []PartitionSpec{{Retention: kernel.RetainDay}}, 1)

@@ -15,7 +15,7 @@ func TestUnreadableEntry(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	failures := 0
-	g.fsm.fail = func(error) { failures++ }
+	g.fsm.Fail = func(error) { failures++ }
 	done := newAnswers()
 	for token := range uint64(2) {
 		must(t, g.Append(g.Targets(part), numbered(token), done, token))

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
@@ -27,7 +28,7 @@ type Group struct {
 	prop       *proposer
 	out        *completer
 	under      *deadLetterWorker
-	fsm        *fsm
+	fsm        *fsm.Machine
 	shards     []*shard
 	snapshots  *snapshot.Writer // nil for an in-memory group
 	compactor  *compactor       // nil for an in-memory group
@@ -70,10 +71,13 @@ func newGroup(cfg Config) *Group {
 		s.log, s.under, s.discards = cfg.Logger, g.under, cfg.Discards
 		g.shards = append(g.shards, s)
 	}
-	g.fsm = newFSM(g.shards, &g.metrics)
-	g.fsm.discards = cfg.Discards
-	g.fsm.prop, g.fsm.out, g.fsm.fail = g.prop, g.out, g.fail
-	g.fsm.flushBytes, g.fsm.nextFlush = g.limits.FlushBytes, g.limits.FlushBytes
+	g.fsm = fsm.New(fsm.Config{
+		Dispatcher: newDispatcher(g.shards), Proposer: g.prop, Completer: g.out,
+		FlushBytes: g.limits.FlushBytes, Metrics: &g.metrics.machineMetrics, Discards: cfg.Discards, Fail: g.fail,
+	})
+	for _, s := range g.shards {
+		s.isFenced = g.fsm.IsFenced
+	}
 	g.out.failed = g.fail
 	g.out.landed = func(flights []*proposal) {
 		g.changed(flights)
@@ -96,8 +100,7 @@ func newGroup(cfg Config) *Group {
 func OpenVolatile(cfg Config) (*Group, error) {
 	g := newGroup(cfg)
 	g.volatile = true
-	g.fsm.log = log.NewVolatile()
-	g.fsm.logRef.Store(g.fsm.log)
+	g.fsm.SetLog(log.NewVolatile())
 	g.prop.room = g.checkMemory
 	l := newMemLog(g.fsm)
 	g.prop.log = l
@@ -109,7 +112,7 @@ func OpenVolatile(cfg Config) (*Group, error) {
 }
 
 func (g *Group) checkMemory() error {
-	if g.fsm.log.Bytes() > g.limits.VolatileBytes {
+	if g.fsm.Log().Bytes() > g.limits.VolatileBytes {
 		return errFull
 	}
 	return g.held()
@@ -118,13 +121,11 @@ func (g *Group) checkMemory() error {
 // onLead begins to serve: everything committed before term has been applied.
 func (g *Group) onLead(term uint64) {
 	g.onUnlead()
-	g.fsm.mu.Lock()
-	g.clock.notBefore(g.fsm.time)
-	sequence := g.fsm.sequence
-	g.fsm.mu.Unlock()
+	now, sequence := g.fsm.Latest()
+	g.clock.notBefore(now)
 	g.setLeading(term)
 	g.disk.led()
-	g.prop.reached(term)
+	g.prop.Reached(term)
 	g.prop.continueSequence(sequence)
 	g.prop.lead(term)
 	// Report readiness once the shards and the KV state have caught up.
@@ -136,7 +137,10 @@ func (g *Group) onLead(term uint64) {
 		}
 	}
 	for _, s := range g.shards {
-		s.post([]event{{kind: evLead, n: int64(term), call: come}})
+		s.ask(func() {
+			s.lead(term)
+			come()
+		})
 	}
 	g.out.box.post(task{call: come})
 }
@@ -149,7 +153,7 @@ func (g *Group) onUnlead() {
 	g.ready.set(0)
 	g.prop.stepDown()
 	for _, s := range g.shards {
-		s.post([]event{{kind: evUnlead}})
+		s.ask(func() { s.stepDown(errNotLeading) })
 	}
 }
 
@@ -182,7 +186,7 @@ func (g *Group) Close() {
 		g.drivers.stop(g)
 		g.setLeading(0)
 		g.cfg.Budget.leave(&g.budget)
-		if err := g.fsm.log.Close(); err != nil {
+		if err := g.fsm.Log().Close(); err != nil {
 			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to close the segment files")
 		}
 	})
@@ -219,7 +223,7 @@ func (g *Group) CommitAcks(ctx context.Context) {
 
 // commitSettled proposes the shards' settlements and waits for the commit.
 func (g *Group) commitSettled(ctx context.Context) {
-	if _, err := g.do(ctx, barrierCommand()); err != nil {
+	if _, err := g.do(ctx, fsm.BarrierCommand()); err != nil {
 		g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to commit pending acks; messages may be redelivered")
 	}
 }
@@ -262,7 +266,7 @@ func (g *Group) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Complet
 
 func (g *Group) checkPartitionMemory(set *TargetSet) error {
 	for _, id := range set.parts {
-		if p := g.fsm.partition(id); p != nil && p.log.Bytes() > g.limits.VolatilePartitionBytes {
+		if p := g.partition(id); p != nil && p.Log.Bytes() > g.limits.VolatilePartitionBytes {
 			return errFull
 		}
 	}
@@ -279,7 +283,7 @@ func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion,
 	if len(batch) > g.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := checkBatch(batch); err != nil {
+	if err := fsm.CheckBatch(batch); err != nil {
 		return kernel.Errorf(kernel.CodeCorrupt, "batch", "", "%v", err)
 	}
 	var parts [2]PartitionID
@@ -298,16 +302,16 @@ func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion,
 func (g *Group) Wait(stop <-chan struct{}) error { return g.prop.wait(stop) }
 
 // Topics lists the topics in the group.
-func (g *Group) Topics() []TopicInfo { return g.fsm.topicInfos() }
+func (g *Group) Topics() []TopicInfo { return g.fsm.TopicInfos() }
 
 // Groups lists the share groups in the group.
-func (g *Group) Groups() []GroupInfo { return g.fsm.groupInfos() }
+func (g *Group) Groups() []GroupInfo { return g.fsm.GroupInfos() }
 
 // Published returns how many records were appended to a topic since the
 // process started (replayed ones included).
 func (g *Group) Published(id kernel.TopicID) uint64 {
-	if t := g.fsm.topic(id); t != nil {
-		return t.published.Load()
+	if t := g.topic(id); t != nil {
+		return t.Published.Load()
 	}
 	return 0
 }
@@ -317,14 +321,14 @@ func (g *Group) Published(id kernel.TopicID) uint64 {
 // and settled since the process started. Zeros if it does not exist. It is
 // cheap.
 func (g *Group) Stats(id GroupID) (ready, held int64, consumers int, delivered, settled uint64) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
 		return 0, 0, 0, 0, 0
 	}
 	st := &sh.stat
 	ready = st.ready.Load()
 	if seen := st.seen.Load(); seen >= 0 {
-		ready += max(0, sh.topic.ends.Load()-seen)
+		ready += max(0, sh.topic.Ends.Load()-seen)
 	}
 	return ready, st.held.Load(), int(st.consumers.Load()), st.delivered.Load(), st.settled.Load()
 }
@@ -332,7 +336,7 @@ func (g *Group) Stats(id GroupID) (ready, held int64, consumers int, delivered, 
 // Count is an exact Stats. It asks the shard, so it includes all completed publishes and
 // earlier acks.
 func (g *Group) Count(id GroupID) (ready, held int64, consumers int) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
 		return 0, 0, 0
 	}
@@ -352,12 +356,12 @@ func (g *Group) Count(id GroupID) (ready, held int64, consumers int) {
 // Join adds a consumer to a share group. to may be nil for a pull consumer. Errors:
 // CodeNotFound, CodeAccessRefused (exclusive conflict).
 func (g *Group) Join(id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
-		return nil, noGroup(id)
+		return nil, fsm.GroupNotFound(id)
 	}
 	if to == nil && !opt.Pull && !opt.Fetches {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.spec.Address.Group, "a push consumer needs a receiver")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.Address().Group, "a push consumer needs a receiver")
 	}
 	var m *Consumer
 	err := error(errStopped)
@@ -368,7 +372,7 @@ func (g *Group) Join(id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver)
 
 // Partition opens a partition for reading: CodeNotFound.
 func (g *Group) Partition(id PartitionID) (*Partition, error) {
-	p := g.fsm.partition(id)
+	p := g.partition(id)
 	if p == nil {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "partition", fmt.Sprint(id), "not found in the data group")
 	}

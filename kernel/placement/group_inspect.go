@@ -13,13 +13,13 @@ func (m *Consumer) Unacked() (n int) {
 // Settled reports for each offset of a partition whether a share group has settled it.
 // It returns nil if the group or partition does not exist.
 func (g *Group) Settled(id GroupID, partition int32, offsets []int64) (settled []bool) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
 		return nil
 	}
 	sh.topic.shard.call(func() {
 		for _, w := range sh.windows {
-			if sh.gone || w.part.index != partition {
+			if sh.gone || w.part.Index != partition {
 				continue
 			}
 			for _, offset := range offsets {

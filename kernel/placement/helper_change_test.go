@@ -3,8 +3,10 @@ package placement
 import (
 	"context"
 	"math"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // The methods in this file commit one change each.
@@ -16,8 +18,8 @@ func (g *Group) change(ctx context.Context, add func(*Batch)) error {
 }
 
 func (g *Group) CreatePartitions(ctx context.Context, topic kernel.TopicID, specs []PartitionSpec, revision uint64) (ids []PartitionID, err error) {
-	res, err := g.do(ctx, createPartitionsCommand(topic, specs, revision))
-	for _, id := range res.ids {
+	res, err := g.do(ctx, fsm.CreatePartitionsCommand(topic, specs, revision))
+	for _, id := range res.IDs {
 		ids = append(ids, PartitionID(id))
 	}
 	return ids, err
@@ -43,10 +45,8 @@ func (g *Group) DropGroup(ctx context.Context, id GroupID, revision uint64) erro
 
 // infoOf describes a share group. For a missing one it has only the ID.
 func (g *Group) infoOf(id GroupID) GroupInfo {
-	g.fsm.table.mu.RLock()
-	defer g.fsm.table.mu.RUnlock()
-	if s := g.fsm.groups[id]; s != nil {
-		return s.info()
+	if info, ok := g.fsm.GroupInfo(id); ok {
+		return info
 	}
 	return GroupInfo{ID: id}
 }
@@ -71,9 +71,20 @@ func (g *Group) Purge(ctx context.Context, id GroupID) (int64, error) {
 func (s *shard) purge(sh *shareGroup) (int64, error) {
 	below := make(map[PartitionID]int64)
 	for _, w := range sh.windows {
-		below[w.part.id] = math.MaxInt64
+		below[w.part.ID] = math.MaxInt64
 	}
 	return s.purgeBelow(sh, below)
 }
 
 func IsQueueFull(err error) bool { return err == error(errQueueFull) }
+
+// partitionIDs lists all partitions in order.
+func (g *Group) partitionIDs() (ids []PartitionID) {
+	for _, t := range g.Topics() {
+		for _, p := range t.Partitions {
+			ids = append(ids, p.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}

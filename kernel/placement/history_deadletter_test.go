@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // simLimited is the index in simTopics of the topic whose group has limits. Its dead
@@ -19,9 +20,9 @@ func simLimits() *kernel.Limits {
 
 // digTomb creates the dead-letter partition.
 func (h *history) digTomb() bool {
-	res, ok := h.do(createPartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
+	res, ok := h.do(fsm.CreatePartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if ok {
-		h.tomb = PartitionID(res.ids[0])
+		h.tomb = PartitionID(res.IDs[0])
 	}
 	return ok
 }
@@ -67,12 +68,12 @@ func (d *deadLetterPublish) Flush() {}
 // checkTomb checks that every confirmed dead letter is stored. checkWindow detects
 // records archived without one, so together they show that no record is lost.
 func (h *history) checkTomb() {
-	p := h.g.fsm.parts[h.tomb]
+	p := h.g.partition(h.tomb)
 	if p == nil {
 		return
 	}
 	there := make(map[uint64]bool)
-	c := p.log.Cursor()
+	c := p.Log.Cursor()
 	for {
 		v, err := c.Next()
 		if h.left != nil {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // simNumbers is the number of packet IDs per simulated session.
@@ -63,14 +64,14 @@ func newPinsim(h *history) *pinsim {
 
 // prepare creates the topic and the group.
 func (p *pinsim) prepare() bool {
-	res, ok := p.h.do(createPartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
+	res, ok := p.h.do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if !ok {
 		return false
 	}
-	p.part = PartitionID(res.ids[0])
-	res, ok = p.h.do(createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	p.part = PartitionID(res.IDs[0])
+	res, ok = p.h.do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if ok {
-		p.group = GroupID(res.ids[0])
+		p.group = GroupID(res.IDs[0])
 	}
 	return ok
 }
@@ -223,14 +224,14 @@ func (p *pinsim) take(n int) {
 	p.m.AcceptQoS2(x.id, 0, x.offset)
 }
 
-// forget ends the consuming session unless a bind or accept is in flight.
+// Forget ends the consuming session unless a bind or accept is in flight.
 func (p *pinsim) forget() {
 	for i := range p.pins {
 		if s := p.pins[i].state; s == simBegun || s == simTaking {
 			return
 		}
 	}
-	if _, err := p.h.g.prop.command(sessionCommand(cmdForget, simReader, 0)); err != nil {
+	if _, err := p.h.g.prop.command(fsm.ForgetCommand(simReader, 0)); err != nil {
 		return
 	}
 	for i := range p.pins {
@@ -302,19 +303,19 @@ func (p *pinsim) crash() { p.m, p.held = nil, nil }
 
 // check compares the idle node with the model.
 func (p *pinsim) check() {
-	part := p.h.g.fsm.parts[p.part]
+	part := p.h.g.partition(p.part)
 	if part == nil {
 		return
 	}
-	p.checkUses(p.h.g.fsm.packetIDs[simPublisher])
-	p.checkPins(p.h.g.fsm.packetIDs[simReader])
+	p.checkUses(p.h.g.fsm.PacketIDs(simPublisher))
+	p.checkPins(p.h.g.deliveriesOf(simReader))
 	p.checkStored(part)
 }
 
-func (p *pinsim) checkUses(l *packetIDTable) {
+func (p *pinsim) checkUses(packetIDs map[uint16]uint64) {
 	for n := range p.uses {
 		u := &p.uses[n]
-		used := l != nil && l.used[uint16(n)] != 0
+		used := packetIDs[uint16(n)] != 0
 		switch {
 		case u.state == simFree && used:
 			p.h.failf("packet ID %d is in use after its release", n)
@@ -334,26 +335,23 @@ func (p *pinsim) checkUses(l *packetIDTable) {
 	}
 }
 
-func (p *pinsim) checkPins(l *packetIDTable) {
+func (p *pinsim) checkPins(deliveries map[uint16]*kernel.QoS2Delivery) {
 	for n := range p.pins {
 		x := &p.pins[n]
-		var is *qos2Delivery
-		if l != nil {
-			is = l.pins[uint16(n)]
-		}
-		if is != nil && (is.Count != x.id.Count || is.offset != x.offset) {
-			p.h.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.offset, is.Count)
+		is := deliveries[uint16(n)]
+		if is != nil && (is.Count != x.id.Count || is.Offset != x.offset) {
+			p.h.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.Offset, is.Count)
 		}
 		switch {
 		case x.state == simFree && is != nil:
 			p.h.failf("packet ID %d is bound, want free", n)
-		case x.state == simIn && (is == nil || is.taken):
+		case x.state == simIn && (is == nil || is.Received):
 			p.h.failf("packet ID %d is no longer awaiting PUBREC", n)
-		case x.state == simTaken && (is == nil || !is.taken):
+		case x.state == simTaken && (is == nil || !is.Received):
 			p.h.failf("packet ID %d lost its committed PUBREC", n)
 		case is == nil:
 			x.state = simFree
-		case is.taken:
+		case is.Received:
 			x.state = simTaken
 		default:
 			x.state = simIn
@@ -364,7 +362,7 @@ func (p *pinsim) checkPins(l *packetIDTable) {
 
 func (p *pinsim) checkStored(part *partition) {
 	there := make(map[uint64]bool)
-	c := part.log.Cursor()
+	c := part.Log.Cursor()
 	for {
 		v, err := c.Next()
 		if p.h.left != nil {
@@ -404,7 +402,7 @@ func (p *pinsim) settleDown() {
 
 // nothingLeft checks that only records awaiting PUBREC are unsettled at the end.
 func (p *pinsim) nothingLeft() {
-	if n := p.h.g.fsm.orphans(); n > 0 {
+	if n := p.h.g.orphans(); n > 0 {
 		p.h.failf("%d abandoned QoS 2 deliveries remain, want 0", n)
 	}
 	pinned := make(map[int64]bool)
@@ -413,8 +411,8 @@ func (p *pinsim) nothingLeft() {
 			pinned[x.offset] = true
 		}
 	}
-	w := p.h.g.fsm.groups[p.group].window(0)
-	for off := w.part.log.Start(); off < w.part.log.End(); off++ {
+	w := p.h.g.shareGroup(p.group).window(0)
+	for off := w.part.Log.Start(); off < w.part.Log.End(); off++ {
 		if w.Settled(off) == pinned[off] {
 			p.h.failf("record %d: bound = %v, settled = %v, want exactly one", off, pinned[off], w.Settled(off))
 		}

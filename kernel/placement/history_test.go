@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -288,17 +289,17 @@ func (h *history) quiet() bool {
 }
 
 // do proposes a command and steps the node until it completes.
-func (h *history) do(body []byte) (commandResult, bool) {
+func (h *history) do(body []byte) (fsm.CommandResult, bool) {
 	ch, err := h.g.prop.command(body)
 	if err != nil {
 		h.failf("command: %v", err)
-		return commandResult{}, false
+		return fsm.CommandResult{}, false
 	}
 	for h.left == nil && h.err == nil {
 		select {
 		case res := <-ch:
-			if res.err != nil {
-				h.failf("command: %v", res.err)
+			if res.Err != nil {
+				h.failf("command: %v", res.Err)
 			}
 			return res, true
 		default:
@@ -306,7 +307,7 @@ func (h *history) do(body []byte) (commandResult, bool) {
 			h.step(3)
 		}
 	}
-	return commandResult{}, false
+	return fsm.CommandResult{}, false
 }
 
 // simTopics describes the topics of a history.
@@ -332,11 +333,11 @@ func (h *history) prepare() bool {
 		for k := range specs {
 			specs[k] = PartitionSpec{Index: int32(k), Retention: st.retention}
 		}
-		res, ok := h.do(createPartitionsCommand(topicN(byte(i+1)), specs, 1))
+		res, ok := h.do(fsm.CreatePartitionsCommand(topicN(byte(i+1)), specs, 1))
 		if !ok {
 			return false
 		}
-		for _, id := range res.ids {
+		for _, id := range res.IDs {
 			h.model.parts = append(h.model.parts, PartitionID(id))
 		}
 		for k := range st.groups {
@@ -344,17 +345,17 @@ func (h *history) prepare() bool {
 				Address: kernel.GroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
 				Topic:   topicN(byte(i + 1)), Owner: k == 0, FromStart: true,
 			}
-			command := createGroupCommand(spec, 1)
+			command := fsm.CreateGroupCommand(spec, 1)
 			if i == simLimited {
 				h.limited = h.model.parts[len(h.model.parts)-1]
 				spec.Limits = simLimits()
-				command = createLimitedCommand(spec, 1)
+				command = fsm.CreateLimitedCommand(spec, 1)
 			}
 			res, ok := h.do(command)
 			if !ok {
 				return false
 			}
-			h.model.addGroup(GroupID(res.ids[0]), k == 0).dying = i == simLimited
+			h.model.addGroup(GroupID(res.IDs[0]), k == 0).dying = i == simLimited
 		}
 	}
 	p := h.model.parts
@@ -391,7 +392,7 @@ func (h *history) act() {
 	case n < 66:
 		h.model.put()
 	case n < 68:
-		h.g.prop.command(flushCommand()) //nolint:errcheck // the model allows either outcome
+		h.g.prop.command(fsm.FlushCommand()) //nolint:errcheck // the model allows either outcome
 	case n < 69:
 		h.model.dropTopic()
 	case n < 70:
@@ -399,8 +400,8 @@ func (h *history) act() {
 	case n < 73:
 		h.churn.act()
 	case n < 76:
-		if ids := snapshot.ChooseMerge(h.g.fsm.log.Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
-			h.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome
+		if ids := snapshot.ChooseMerge(h.g.fsm.Log().Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
+			h.g.prop.command(fsm.MergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case n < 85:
 		h.pins.act()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -20,7 +21,7 @@ func once(t testing.TB, g *Group, set *TargetSet, key kernel.IdempotencyKey) err
 
 // postUpdate is UpdateSession that does not wait. done may be nil.
 func postUpdate(g *Group, session string, epoch uint64, u SessionUpdate, done kernel.Completion) error {
-	return g.prop.append(&publication{command: updateCommand(session, epoch, u), done: done}, g.limits.RecordBytes)
+	return g.prop.append(&publication{command: fsm.UpdateCommand(session, epoch, u), done: done}, g.limits.RecordBytes)
 }
 
 func completeQoS2(g *Group, session string, id kernel.QoS2ID) error {
@@ -48,7 +49,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	reopen := func(doFlush bool) {
 		t.Helper()
 		if doFlush {
-			_, err := g.do(soon(t), flushCommand())
+			_, err := g.do(soon(t), fsm.FlushCommand())
 			must(t, err)
 		}
 		n.close(g)

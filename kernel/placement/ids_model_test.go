@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -42,8 +43,8 @@ type replica struct{ *Group }
 
 func newReplica() replica {
 	g := newGroup(Config{Shards: 1, Boot: 1})
-	g.fsm.log = newVolatileLog()
-	g.fsm.ids.MaxPerPartition = modelIDs
+	g.fsm.SetLog(newVolatileLog())
+	g.fsm.DedupIDs().MaxPerPartition = modelIDs
 	return replica{g}
 }
 
@@ -58,16 +59,16 @@ func (r replica) restored(t *testing.T) replica {
 	t.Helper()
 	other := newReplica()
 	var manifest log.Manifest
-	for id := PartitionID(1); id < r.fsm.nextPartition; id++ {
-		end := r.fsm.parts[id].log.End()
+	for id := PartitionID(1); r.partition(id) != nil; id++ {
+		end := r.partition(id).Log.End()
 		manifest.Partitions = append(manifest.Partitions, log.PartitionMeta{ID: uint64(id), Start: end, End: end})
-		_, err := other.fsm.log.Create(uint64(id), end)
+		_, err := other.fsm.Log().Create(uint64(id), end)
 		must(t, err)
 	}
-	state := entry.AppendBytes(nil, r.fsm.appendTo(nil))
+	state := entry.AppendBytes(nil, r.fsm.Snapshot().AppendTo(nil))
 	sv, err := snapshot.Decode(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
 	must(t, err)
-	must(t, other.fsm.restore(sv))
+	must(t, other.fsm.Load(sv))
 	return other
 }
 
@@ -120,19 +121,19 @@ func (h *idHistory) shorten() {
 	if m.keep = max(m.keep, 0); m.keep == 0 {
 		r.Dedup = -1
 	}
-	h.entry(entry.AppendCommandSection(nil, setRetentionCommand(topicN(byte(i+1)), r, h.index)))
+	h.entry(entry.AppendCommandSection(nil, fsm.SetRetentionCommand(topicN(byte(i+1)), r, h.index)))
 }
 
 func (h *idHistory) check(t *testing.T) {
 	t.Helper()
 	for i, m := range h.models {
 		for _, g := range []replica{h.a, h.b} {
-			if end := g.fsm.parts[PartitionID(i+1)].log.End(); end != m.stored {
+			if end := g.partition(PartitionID(i + 1)).Log.End(); end != m.stored {
 				t.Fatalf("partition %d has %d messages, want %d", i+1, end, m.stored)
 			}
 		}
 	}
-	if !bytes.Equal(h.a.fsm.appendTo(nil), h.b.fsm.appendTo(nil)) {
+	if !bytes.Equal(h.a.fsm.Snapshot().AppendTo(nil), h.b.fsm.Snapshot().AppendTo(nil)) {
 		t.Fatal("encoded states of the two replicas differ")
 	}
 }
@@ -150,7 +151,7 @@ func TestDedupModel(t *testing.T) {
 		for i := range 3 {
 			window := time.Duration(1+h.rng.Intn(4000)) * time.Millisecond
 			spec := PartitionSpec{Retention: kernel.Retention{Dedup: window}}
-			h.entry(entry.AppendCommandSection(nil, createPartitionsCommand(topicN(byte(i+1)), []PartitionSpec{spec}, 1)))
+			h.entry(entry.AppendCommandSection(nil, fsm.CreatePartitionsCommand(topicN(byte(i+1)), []PartitionSpec{spec}, 1)))
 			h.models = append(h.models, &idModel{keep: window.Milliseconds()})
 		}
 		for range 500 {
@@ -161,7 +162,7 @@ func TestDedupModel(t *testing.T) {
 				h.b = h.a.restored(t)
 			case 2:
 				h.clock += h.rng.Int63n(2000)
-				h.entry(entry.AppendCommandSection(nil, barrierCommand()))
+				h.entry(entry.AppendCommandSection(nil, fsm.BarrierCommand()))
 			default:
 				h.publish()
 			}

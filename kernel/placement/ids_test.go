@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -57,7 +58,7 @@ func TestDedup(t *testing.T) {
 			t.Errorf("duplicates = %d, want 6", n)
 		}
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
-		if x := &g.fsm.ids; x.Len != 0 || len(x.Snapshot()) != 0 {
+		if x := g.fsm.DedupIDs(); x.Len != 0 || len(x.Snapshot()) != 0 {
 			t.Errorf("%d IDs remain after DropTopic, want empty deduplication state", x.Len)
 		}
 	})
@@ -72,7 +73,7 @@ func TestDedupSurvivesRestart(t *testing.T) {
 	identified(t, g, g.Targets(parts...), "a", "b")
 	for i := range 4 {
 		if i > 1 {
-			_, err := g.do(soon(t), flushCommand())
+			_, err := g.do(soon(t), fsm.FlushCommand())
 			must(t, err)
 		}
 		n.close(g)
@@ -175,7 +176,7 @@ func TestDedupWindow(t *testing.T) {
 	keep(-1, 3)
 	send(0, true)
 	send(0, true)
-	_, err := g.do(soon(t), flushCommand())
+	_, err := g.do(soon(t), fsm.FlushCommand())
 	must(t, err)
 	n.close(g)
 	g = n.open()
@@ -190,7 +191,7 @@ func TestDedupWindow(t *testing.T) {
 // partition does not evict the IDs of others.
 func TestDedupBounds(t *testing.T) {
 	s := newStepped(t)
-	x := &s.fsm.ids
+	x := s.fsm.DedupIDs()
 	x.MaxPerPartition, x.MaxTotal = 100, 150
 	parts := s.topic(t, 3)
 	send := func(part PartitionID, id string, stored bool) {
@@ -221,7 +222,7 @@ func TestDedupBounds(t *testing.T) {
 	}
 	s.now = s.now.Add(kernel.DefaultDedup + time.Second)
 	for range 20 { // any entry evicts expired IDs
-		s.command(t, barrierCommand())
+		s.command(t, fsm.BarrierCommand())
 	}
 	if x.Len != 0 || len(x.Snapshot()) != 0 {
 		t.Fatalf("%d IDs remain after the window, want empty deduplication state", x.Len)

@@ -3,15 +3,13 @@ package placement
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
-	"maps"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 )
@@ -30,46 +28,6 @@ const (
 	// compactPauseLogEvery is the shortest interval between log lines about a pause.
 	compactPauseLogEvery = 10 * time.Minute
 )
-
-func compactCommand(step log.CompactionStep) []byte {
-	b := binary.AppendUvarint([]byte{cmdCompact}, step.Partition)
-	for _, n := range [...]int64{step.First, step.End, step.Limit, step.Now, step.Horizon} {
-		b = binary.AppendVarint(b, n)
-	}
-	return b
-}
-
-// compact starts a compaction step at the end of the entry, unless that has a flush.
-func (m *fsm) compact(d *entry.Decoder) {
-	step := &log.CompactionStep{Partition: d.Uvarint(), First: d.Varint(), End: d.Varint(), Limit: d.Varint(), Now: d.Varint(), Horizon: d.Varint()}
-	if d.Err == nil {
-		m.compactDue = step
-	}
-}
-
-// trackCompaction keeps table.compacted current. The caller holds the table's lock.
-func (t *table) trackCompaction(p *partition) {
-	if p.retention.Compaction.Enabled {
-		t.compacted[p.id] = compactedPartition{p, p.retention.Compaction}
-	} else {
-		delete(t.compacted, p.id)
-	}
-}
-
-// compactedPartition is a partition with a copy of its compaction settings.
-type compactedPartition struct {
-	*partition
-	settings kernel.Compaction
-}
-
-// compactedFrom lists the compacted partitions by ID, starting at first and wrapping around.
-func (t *table) compactedFrom(first PartitionID) []compactedPartition {
-	t.mu.RLock()
-	list := slices.Collect(maps.Values(t.compacted))
-	t.mu.RUnlock()
-	slices.SortFunc(list, func(a, b compactedPartition) int { return cmp.Compare(a.id-first, b.id-first) })
-	return list
-}
 
 // compactor proposes the compaction steps of a leader. It has its own goroutine, because
 // choosing a step may read from disk.
@@ -92,10 +50,10 @@ func (c *compactor) step(ctx context.Context) {
 	if g.leading.Load() == 0 || s.Full() {
 		return
 	}
-	list := g.fsm.compactedFrom(c.next)
+	list := g.fsm.CompactedFrom(c.next)
 	if now >= c.nextFlush && s.Queued() == 0 && slices.ContainsFunc(list, c.needsFlush) {
 		c.nextFlush = now + int64(compactFlushEvery)
-		if _, err := g.do(ctx, flushCommand()); err != nil {
+		if _, err := g.do(ctx, fsm.FlushCommand()); err != nil {
 			return
 		}
 	}
@@ -114,7 +72,7 @@ func (c *compactor) step(ctx context.Context) {
 		return
 	}
 	for _, p := range list {
-		if !c.failedRecently(p.id, now) && c.compact(ctx, p) {
+		if !c.failedRecently(p.Partition.ID, now) && c.compact(ctx, partitionOf(p.Partition), p.Settings) {
 			c.burstStart = started
 			return
 		}
@@ -130,40 +88,40 @@ func (c *compactor) logPause(now int64, reason string) {
 }
 
 // needsFlush reports whether a partition's unflushed records are due for compaction.
-func (c *compactor) needsFlush(p compactedPartition) bool {
-	bytes, oldest := p.log.Unflushed()
-	age := min(p.settings.FlushAge, p.settings.MaxLag).Milliseconds()
-	return bytes > 0 && (bytes >= p.settings.FlushBytes || oldest <= c.g.clock.wall()-age)
+func (c *compactor) needsFlush(p fsm.CompactedPartition) bool {
+	bytes, oldest := p.Partition.Log.Unflushed()
+	age := min(p.Settings.FlushAge, p.Settings.MaxLag).Milliseconds()
+	return bytes > 0 && (bytes >= p.Settings.FlushBytes || oldest <= c.g.clock.wall()-age)
 }
 
 // compact proposes the partition's next step and reports whether one was due.
-func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
+func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.Compaction) bool {
 	g, now := c.g, c.g.clock.wall()
 	policy := log.CompactionPolicy{
-		Limit: math.MaxInt64, DirtyRatio: p.settings.DirtyRatio, Overdue: now - p.settings.MaxLag.Milliseconds(),
-		Now: now, TombstoneAge: p.settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.fsm.flushBytes,
+		Limit: math.MaxInt64, DirtyRatio: settings.DirtyRatio, Overdue: now - settings.MaxLag.Milliseconds(),
+		Now: now, TombstoneAge: settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.limits.FlushBytes,
 	}
-	if _, ok := p.log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
+	if _, ok := p.Log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
 		return false
 	}
-	if lag := p.settings.MinLag; lag > 0 {
+	if lag := settings.MinLag; lag > 0 {
 		var err error
-		if policy.Limit, _, err = p.log.TimeOffset(now - lag.Milliseconds() + 1); err != nil {
+		if policy.Limit, _, err = p.Log.TimeOffset(now - lag.Milliseconds() + 1); err != nil {
 			return false // readers and the scrubber report unreadable records
 		}
 	}
 	s := p.topic.shard
 	s.call(func() {
-		_, owned := s.floors(p.partition)
+		_, owned := s.floors(p)
 		policy.Limit = min(policy.Limit, owned)
 	})
-	due, ok := p.log.NextCompaction(policy)
+	due, ok := p.Log.NextCompaction(policy)
 	free := g.disk.freeBytes.Load()
 	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
-	var applied <-chan commandResult
-	s.call(func() { applied = s.proposeCompaction(p, due.CompactionStep) })
+	var applied <-chan fsm.CommandResult
+	s.call(func() { applied = s.proposeCompaction(p, settings, due.CompactionStep) })
 	if applied == nil {
 		g.snapshots.ReleaseMerge()
 		return false
@@ -171,7 +129,7 @@ func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
 	if _, err := result(ctx, applied); err != nil {
 		g.snapshots.ReleaseMerge()
 	}
-	if c.next = p.id; !due.More { // the steps of a pass share its key map
+	if c.next = p.ID; !due.More { // the steps of a pass share its key map
 		c.next++
 	}
 	return true
@@ -179,11 +137,11 @@ func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
 
 // proposeCompaction proposes a step unless the settings or the owner groups changed after it
 // was chosen, or are changing. It returns nil if it proposed nothing. See changes.
-func (s *shard) proposeCompaction(p compactedPartition, step log.CompactionStep) <-chan commandResult {
-	if _, owned := s.floors(p.partition); s.term == 0 || owned < step.Limit || p.trim.retention.Compaction != p.settings {
+func (s *shard) proposeCompaction(p *partition, settings kernel.Compaction, step log.CompactionStep) <-chan fsm.CommandResult {
+	if _, owned := s.floors(p); s.term == 0 || owned < step.Limit || p.trim.retention.Compaction != settings {
 		return nil
 	}
-	applied, _ := s.prop.unlessChanging(s.term, compactCommand(step), p.topic.id)
+	applied, _ := s.prop.unlessChanging(s.term, fsm.CompactCommand(step), p.topic.ID)
 	return applied
 }
 
@@ -207,7 +165,7 @@ func (c *compactor) failedRecently(id PartitionID, now int64) bool {
 // skipGap archives the offsets first..last, which hold no records.
 func (s *shard) skipGap(sh *shareGroup, w *window, first, last int64) {
 	if w.part.trim.retention.Compaction.Enabled {
-		s.countDiscarded(sh, kernel.DiscardCompacted, w.Unsettled(last+1)-w.Unsettled(max(first, w.part.log.Start())))
+		s.countDiscarded(sh, kernel.DiscardCompacted, w.Unsettled(last+1)-w.Unsettled(max(first, w.part.Log.Start())))
 	}
 	w.Hole(first, last)
 }

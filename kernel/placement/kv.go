@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -20,7 +21,7 @@ func (g *Group) Put(ctx context.Context, entries []KV) error {
 	if err := g.checkPut(entries); err != nil {
 		return err
 	}
-	_, err := g.do(ctx, putCommand(entries))
+	_, err := g.do(ctx, fsm.PutCommand(entries))
 	return err
 }
 
@@ -31,7 +32,7 @@ func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) 
 	if err := g.checkPut(entries); err != nil {
 		return nil, err
 	}
-	ch, err := g.prop.commandIn(term, putCommand(entries))
+	ch, err := g.prop.commandIn(term, fsm.PutCommand(entries))
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +133,7 @@ func (g *Group) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once k
 	if err := g.keyed.DB.CheckSpace(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
-	return g.publish(&publication{set: set, r: r, key: once, command: putCommand(puts), done: done, token: token})
+	return g.publish(&publication{set: set, r: r, key: once, command: fsm.PutCommand(puts), done: done, token: token})
 }
 
 // putSize checks the keys of keyed writes and returns their bytes.

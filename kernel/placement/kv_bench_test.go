@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -37,7 +38,7 @@ func BenchmarkKVStart(b *testing.B) {
 					}
 					list = append(list, KV{Key: key, Value: value})
 				}
-				if err := k.Write([]kvstate.Write{{Index: index, Puts: [][]byte{putCommand(list)[1:]}}}); err != nil {
+				if err := k.Write([]kvstate.Write{{Index: index, Puts: [][]byte{fsm.PutCommand(list)[1:]}}}); err != nil {
 					b.Fatal(err)
 				}
 			}

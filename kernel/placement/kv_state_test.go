@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -130,9 +131,9 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	free.Store(full)
 	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("2")}}), kernel.CodeUnavailable)
 	// Bypass the check in Put, as if the disk filled with the write in flight.
-	first, err := g.prop.command(putCommand([]KV{{Key: []byte("k"), Value: []byte("3")}}))
+	first, err := g.prop.command(fsm.PutCommand([]KV{{Key: []byte("k"), Value: []byte("3")}}))
 	must(t, err)
-	second, err := g.prop.command(barrierCommand())
+	second, err := g.prop.command(fsm.BarrierCommand())
 	must(t, err)
 	for before := looks.Load(); looks.Load() < before+2; { // wait for a failed write attempt
 		runtime.Gosched()
@@ -141,9 +142,9 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 		t.Fatal("command completed before the KV write was stored")
 	}
 	free.Store(1 << 40)
-	for _, ch := range []<-chan commandResult{first, second} {
-		if res := <-ch; res.err != nil {
-			t.Fatal(res.err)
+	for _, ch := range []<-chan fsm.CommandResult{first, second} {
+		if res := <-ch; res.Err != nil {
+			t.Fatal(res.Err)
 		}
 	}
 	value, err := g.Get([]byte("k"))
@@ -152,10 +153,10 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	}
 
 	free.Store(full) // Close does not wait for space; the write is in the log
-	third, err := g.prop.command(putCommand([]KV{{Key: []byte("k"), Value: []byte("4")}}))
+	third, err := g.prop.command(fsm.PutCommand([]KV{{Key: []byte("k"), Value: []byte("4")}}))
 	must(t, err)
 	n.close(g)
-	if res := <-third; res.err == nil {
+	if res := <-third; res.Err == nil {
 		t.Error("KV write on a full disk succeeded, want an error")
 	}
 	free.Store(1 << 40)

@@ -126,7 +126,7 @@ func (g *Group) checkMembership() {
 		return
 	}
 	alone := g.alone()
-	log := g.fsm.logRef.Load()
+	log := g.fsm.Log()
 	log.SetSoleReplica(alone)
 	if !alone && !log.Complete() {
 		g.fetcher.Notify()
@@ -201,6 +201,6 @@ func (s *shard) resume() {
 // onLease is called when the lease is renewed after a lapse.
 func (g *Group) onLease() {
 	for _, s := range g.shards {
-		s.post([]event{{kind: evLease}})
+		s.ask(func() {}) // paused deliveries resume in the next step
 	}
 }

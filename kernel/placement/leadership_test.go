@@ -42,7 +42,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 			}
 		})
 	}()
-	shard := g.fsm.share(id).topic.shard
+	shard := g.shareGroup(id).topic.shard
 	waitFor(t, "Acquire to block", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held

@@ -2,26 +2,12 @@ package placement
 
 import (
 	"context"
-	"encoding/binary"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
-// Mark is a set of durable flags on a share group. The caller defines their meaning; the data
-// group only stores them. A flag cannot be cleared.
-type Mark uint8
-
-var (
-	errNotEmpty = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue is not empty"}
-	errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the topic's groups are being changed; try again"}
-)
-
-// end is a partition's end offset.
-type end struct {
-	partition PartitionID
-	offset    int64
-}
+var errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the topic's groups are being changed; try again"}
 
 // markTries bounds how often MarkIfEmpty starts again because records arrived and were
 // settled in the meantime.
@@ -29,7 +15,7 @@ const markTries = 16
 
 // Mark sets flags on a share group. Errors: CodeNotFound.
 func (g *Group) Mark(ctx context.Context, id GroupID, mark Mark) error {
-	_, err := g.do(ctx, markCommand(id, mark, nil))
+	_, err := g.do(ctx, fsm.MarkCommand(id, mark, nil))
 	return err
 }
 
@@ -38,11 +24,11 @@ func (g *Group) Mark(ctx context.Context, id GroupID, mark Mark) error {
 // publishes are seen.
 func (g *Group) MarkIfEmpty(ctx context.Context, id GroupID, mark Mark) error {
 	for range markTries {
-		sh := g.fsm.share(id)
+		sh := g.shareGroup(id)
 		if sh == nil {
-			return noGroup(id)
+			return fsm.GroupNotFound(id)
 		}
-		var done <-chan commandResult
+		var done <-chan fsm.CommandResult
 		err := error(errStopped)
 		sh.topic.shard.call(func() { done, err = sh.topic.shard.markIfEmpty(sh, mark) })
 		switch err {
@@ -51,66 +37,35 @@ func (g *Group) MarkIfEmpty(ctx context.Context, id GroupID, mark Mark) error {
 				return err
 			}
 		case errChanging: // a rewind may be in flight
-			if _, err = g.do(ctx, barrierCommand()); err != nil {
+			if _, err = g.do(ctx, fsm.BarrierCommand()); err != nil {
 				return err
 			}
 		default:
 			return err
 		}
 	}
-	return errNotEmpty
+	return fsm.ErrNotEmpty
 }
 
 // markIfEmpty proposes the mark if the group is empty and returns the result channel.
-func (s *shard) markIfEmpty(sh *shareGroup, mark Mark) (<-chan commandResult, error) {
+func (s *shard) markIfEmpty(sh *shareGroup, mark Mark) (<-chan fsm.CommandResult, error) {
 	ends, empty := sh.emptyAt()
 	if !empty {
-		return nil, errNotEmpty
+		return nil, fsm.ErrNotEmpty
 	}
-	return s.prop.unlessChanging(0, markCommand(sh.id, mark, ends), sh.topic.id)
+	return s.prop.unlessChanging(0, fsm.MarkCommand(sh.ID, mark, ends), sh.topic.ID)
 }
 
 // emptyAt returns the end offsets at which the group is empty. It runs on the shard.
-func (s *shareGroup) emptyAt() ([]end, bool) {
+func (s *shareGroup) emptyAt() ([]fsm.PartitionEnd, bool) {
 	if s.gone {
 		return nil, false
 	}
 	s.extend()
 	s.publish()
-	ends := make([]end, len(s.windows))
+	ends := make([]fsm.PartitionEnd, len(s.windows))
 	for i, w := range s.windows {
-		ends[i] = end{w.part.id, w.known}
+		ends[i] = fsm.PartitionEnd{Partition: w.part.ID, Offset: w.known}
 	}
 	return ends, s.stat.ready.Load()+s.stat.held.Load() == 0
-}
-
-func markCommand(id GroupID, mark Mark, ends []end) []byte {
-	b := append(binary.AppendUvarint([]byte{cmdMark}, uint64(id)), byte(mark))
-	b = binary.AppendUvarint(b, uint64(len(ends)))
-	for _, e := range ends {
-		b = binary.AppendUvarint(b, uint64(e.partition))
-		b = binary.AppendUvarint(b, uint64(e.offset))
-	}
-	return b
-}
-
-// mark sets flags on a share group, unless a listed partition has grown meanwhile.
-func (m *fsm) mark(d *entry.Decoder) (res commandResult) {
-	id, mark := GroupID(d.Uvarint()), Mark(d.Byte())
-	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
-		p := m.parts[PartitionID(d.Uvarint())]
-		if offset := d.Offset(); p != nil && p.log.End() != offset {
-			res.err = errNotEmpty
-		}
-	}
-	g := m.groups[id]
-	if g == nil {
-		res.err = noGroup(id)
-	}
-	if d.Err == nil && res.err == nil {
-		m.table.mu.Lock()
-		g.marks |= mark
-		m.table.mu.Unlock()
-	}
-	return res
 }

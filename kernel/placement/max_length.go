@@ -2,10 +2,10 @@ package placement
 
 import (
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -38,10 +38,10 @@ type guarded struct {
 // is held.
 func (g *maxLengthGuard) full(n, bytes int64) bool {
 	t := g.share.topic
-	if g.max >= 0 && t.ends.Load()-g.gone.Load()+g.pending+n > g.max {
+	if g.max >= 0 && t.Ends.Load()-g.gone.Load()+g.pending+n > g.max {
 		return true
 	}
-	return g.maxBytes >= 0 && t.byteCounter.load()-g.goneBytes.Load()+g.pendingBytes+bytes > g.maxBytes
+	return g.maxBytes >= 0 && t.Bytes.Load()-g.goneBytes.Load()+g.pendingBytes+bytes > g.maxBytes
 }
 
 // guard creates, updates or removes a group's length guard.
@@ -95,14 +95,8 @@ func (sh *shareGroup) updateGuard(g *maxLengthGuard) {
 // goneBytes returns how many of the bytes that the topic has counted are not
 // ready.
 func (sh *shareGroup) goneBytes(wanted bool) int64 {
-	t := &sh.topic.byteCounter
-	t.mu.Lock()
-	gone := t.bytes
 	at := make([]int64, len(sh.windows))
-	for i, w := range sh.windows {
-		at[i] = w.part.counted
-	}
-	t.mu.Unlock()
+	gone := sh.topic.Bytes.Counted(at, func(i int) *fsm.Partition { return &sh.windows[i].part.Partition })
 	for i, w := range sh.windows {
 		z := w.measured(max(at[i], w.known))
 		gone -= w.readyBytes() + z.to(at[i]) - z.to(w.known)
@@ -137,7 +131,7 @@ func (p *proposer) guard(parts []*partition, old, new *maxLengthGuard) {
 		}
 	}
 	for _, part := range parts {
-		t := p.tailOf(part.id)
+		t := p.tailOf(part.ID)
 		t.guards = slices.DeleteFunc(slices.Clone(t.guards), func(g *maxLengthGuard) bool { return g == old || g == new })
 		if new != nil {
 			t.guards = append(t.guards, new)
@@ -193,7 +187,7 @@ func (p *proposer) sizeOf(set *TargetSet, raw []byte) (n, bytes int64) {
 	p.mu.Unlock()
 	if sized {
 		var it record.Iter
-		bytes = payload(raw, &it, &record.Decompressor{})
+		bytes = fsm.PayloadBytes(raw, &it, &record.Decompressor{})
 	}
 	return int64(record.Count(raw)), bytes
 }
@@ -311,7 +305,7 @@ func (w *window) measured(end int64) *sizes {
 		return z
 	}
 	if w.peekCursor == nil {
-		w.peekCursor = w.part.log.Cursor()
+		w.peekCursor = w.part.Log.Cursor()
 	}
 	sum := z.to(next)
 	for next < end {
@@ -339,7 +333,7 @@ func (w *window) measured(end int64) *sizes {
 	return z
 }
 
-// forget drops the first n.
+// Forget drops the first n.
 func (z *sizes) forget(n int64) {
 	gone := z.sums[n-1]
 	sums := make([]int64, len(z.sums)-int(n))
@@ -379,64 +373,6 @@ func (w *window) over(bytes int64) (n int64) {
 				return n
 			}
 		}
-	}
-	return n
-}
-
-// byteCounter counts the payload bytes appended to a topic while one of its groups
-// rejects publishes by size.
-type byteCounter struct {
-	on    atomic.Bool
-	mu    sync.Mutex
-	bytes int64
-	scan  *scan // nil until it is on
-}
-
-// scan holds scratch state for decoding batches.
-type scan struct {
-	d  record.Decompressor
-	it record.Iter
-}
-
-// measure begins or ends the count.
-func (t *byteCounter) measure(parts []*partition, on bool) {
-	if t.on.Load() == on {
-		return
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.bytes = 0
-	if t.scan == nil {
-		t.scan = new(scan)
-	}
-	for _, p := range parts {
-		p.counted = p.log.End()
-	}
-	t.on.Store(on)
-}
-
-// add counts a batch that ends at end.
-func (t *byteCounter) add(p *partition, batch []byte, end int64) {
-	n := payload(batch, &t.scan.it, &t.scan.d)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.bytes += n
-	p.counted = end
-}
-
-func (t *byteCounter) load() int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.bytes
-}
-
-// payload returns the bytes of a batch's values, without keys and headers.
-func payload(batch []byte, it *record.Iter, d *record.Decompressor) (n int64) {
-	if it.Reset(batch, d) != nil {
-		return 0
-	}
-	for it.Next() {
-		n += int64(len(it.View().Value))
 	}
 	return n
 }

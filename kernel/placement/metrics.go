@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 )
@@ -13,12 +14,10 @@ import (
 // Metrics holds a group's counters since it was opened. They are safe for concurrent
 // use.
 type Metrics struct {
-	snapshot.Metrics
+	machineMetrics
+	snapshotMetrics
 	Repair repair.Metrics
 
-	Records      atomic.Uint64        // appended, counted once per target
-	Bytes        atomic.Uint64        // of entries applied
-	Entries      atomic.Uint64        // applied
 	Delivered    atomic.Uint64        // records handed to members
 	Redelivered  atomic.Uint64        // those of Delivered that were marked redelivered
 	Settled      atomic.Uint64        // records accepted or refused by members
@@ -27,9 +26,14 @@ type Metrics struct {
 	ScrubPasses  atomic.Uint64        // completed scrub passes
 	ScrubBytes   atomic.Uint64        // read by the scrub
 	ScrubCorrupt atomic.Int64         // segments that the last pass, or the one in progress, has found corrupt
-	Duplicates   atomic.Uint64        // records dropped by deduplication ID
 	Refused      atomic.Uint64        // publishes refused by a resource alarm
 }
+
+// These aliases give the embedded fields distinct names.
+type (
+	machineMetrics  = fsm.Metrics
+	snapshotMetrics = snapshot.Metrics
+)
 
 func newCommitHistogram(group uint32) prometheus.Histogram {
 	label := "memory"

@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -44,7 +45,7 @@ type sent struct {
 
 type put struct {
 	value     byte
-	done      <-chan commandResult
+	done      <-chan fsm.CommandResult
 	confirmed bool
 }
 
@@ -152,7 +153,7 @@ func (m *model) put() {
 	if value == 0 {
 		entry.Value = nil // deletes the key
 	}
-	ch, err := m.h.g.prop.command(putCommand([]KV{entry}))
+	ch, err := m.h.g.prop.command(fsm.PutCommand([]KV{entry}))
 	if err != nil {
 		m.h.failf("put: %v", err)
 		return
@@ -163,9 +164,9 @@ func (m *model) put() {
 // remember records the committed settlements before a crash. They must survive it.
 func (m *model) remember() {
 	m.eachWindow(func(g *groupModel, w *window) {
-		for off := int64(0); off < w.part.log.End(); off++ {
+		for off := int64(0); off < w.part.Log.End(); off++ {
 			if w.Settled(off) {
-				g.settled[place{w.part.id, off}] = true
+				g.settled[place{w.part.ID, off}] = true
 			}
 		}
 	})
@@ -173,7 +174,7 @@ func (m *model) remember() {
 
 func (m *model) eachWindow(fn func(g *groupModel, w *window)) {
 	for _, g := range m.groups {
-		if sh := m.h.g.fsm.groups[g.id]; sh != nil {
+		if sh := m.h.g.shareGroup(g.id); sh != nil {
 			for _, w := range sh.windows {
 				fn(g, w)
 			}
@@ -209,7 +210,7 @@ func (m *model) crash() {
 func (p *put) poll() {
 	select {
 	case res := <-p.done:
-		p.confirmed = p.confirmed || res.err == nil
+		p.confirmed = p.confirmed || res.Err == nil
 	default:
 	}
 }
@@ -220,7 +221,7 @@ func (h *history) check() {
 		return
 	}
 	for _, id := range h.model.parts {
-		h.model.checkPartition(h.g.fsm.parts[id])
+		h.model.checkPartition(h.g.partition(id))
 	}
 	h.model.eachWindow(h.model.checkWindow)
 	h.model.checkKeys()
@@ -235,8 +236,8 @@ func (m *model) checkPartition(p *partition) {
 	h := m.h
 	seen := make(map[uint64]bool)
 	last := [5]int64{-1, -1, -1, -1, -1}
-	start, end := p.log.Start(), p.log.End()
-	c := p.log.Cursor()
+	start, end := p.Log.Start(), p.Log.End()
+	c := p.Log.Cursor()
 	next := start
 	for {
 		v, err := c.Next()
@@ -244,37 +245,37 @@ func (m *model) checkPartition(p *partition) {
 			return // power was lost during the read
 		}
 		if err != nil {
-			h.failf("partition %d: read: %v", p.id, err)
+			h.failf("partition %d: read: %v", p.ID, err)
 			return
 		}
 		if v == nil {
 			break
 		}
 		if v.Offset != next {
-			h.failf("partition %d: offset %d follows %d", p.id, v.Offset, next-1)
+			h.failf("partition %d: offset %d follows %d", p.ID, v.Offset, next-1)
 		}
 		next++
 		token := numberOf(v)
-		m.checkContent(p.id, v.Offset, token)
+		m.checkContent(p.ID, v.Offset, token)
 		s := m.sent[token]
-		if s == nil || !slices.Contains(s.parts, p.id) {
-			h.failf("partition %d: record %d was not published to this partition", p.id, token)
+		if s == nil || !slices.Contains(s.parts, p.ID) {
+			h.failf("partition %d: record %d was not published to this partition", p.ID, token)
 			return
 		}
 		if seen[token] {
-			h.failf("partition %d: record %d is stored twice", p.id, token)
+			h.failf("partition %d: record %d is stored twice", p.ID, token)
 		}
 		seen[token] = true
 		if int64(token) <= last[s.publisher] && s.publisher != namer {
-			h.failf("partition %d: record %d of publisher %d comes after %d", p.id, token, s.publisher, last[s.publisher])
+			h.failf("partition %d: record %d of publisher %d comes after %d", p.ID, token, s.publisher, last[s.publisher])
 		}
 		last[s.publisher] = int64(token)
 	}
 	if next != end {
-		h.failf("partition %d: end offset is %d, but records end at %d", p.id, end, next)
+		h.failf("partition %d: end offset is %d, but records end at %d", p.ID, end, next)
 	}
 	for token := range m.next {
-		if s := m.sent[token]; slices.Contains(s.parts, p.id) {
+		if s := m.sent[token]; slices.Contains(s.parts, p.ID) {
 			m.checkSent(p, s, seen[token], start)
 		}
 	}
@@ -283,10 +284,10 @@ func (m *model) checkPartition(p *partition) {
 // observe records new appends before retention can delete them.
 func (m *model) observe() {
 	for _, id := range m.parts {
-		p := m.h.g.fsm.parts[id]
-		c := p.log.Cursor()
+		p := m.h.g.partition(id)
+		c := p.Log.Cursor()
 		c.SeekTo(m.known[id])
-		for m.known[id] < p.log.End() {
+		for m.known[id] < p.Log.End() {
 			v, err := c.Next()
 			if v == nil || err != nil {
 				break
@@ -311,14 +312,14 @@ func (m *model) checkSent(p *partition, s *sent, there bool, start int64) {
 	}
 	switch {
 	case s.result.Err == nil && !there:
-		if off, known := m.offsetOf(p.id, s.token); known && off < start && m.trimmable(p.id, off) {
+		if off, known := m.offsetOf(p.ID, s.token); known && off < start && m.trimmable(p.ID, off) {
 			return
 		}
-		m.h.failf("partition %d: confirmed record %d is missing (start %d, end %d)", p.id, s.token, start, p.log.End())
-	case s.result.Err == nil && s.result.Offset >= 0 && m.content[place{p.id, s.result.Offset}] != s.token:
-		m.h.failf("partition %d: record %d is not at its confirmed offset %d", p.id, s.token, s.result.Offset)
+		m.h.failf("partition %d: confirmed record %d is missing (start %d, end %d)", p.ID, s.token, start, p.Log.End())
+	case s.result.Err == nil && s.result.Offset >= 0 && m.content[place{p.ID, s.result.Offset}] != s.token:
+		m.h.failf("partition %d: record %d is not at its confirmed offset %d", p.ID, s.token, s.result.Offset)
 	case s.result.Err != nil && kernel.CodeOf(s.result.Err) != kernel.CodeUnknown && there:
-		m.h.failf("partition %d: record %d is stored although its publish failed: %v", p.id, s.token, s.result.Err)
+		m.h.failf("partition %d: record %d is stored although its publish failed: %v", p.ID, s.token, s.result.Err)
 	}
 }
 
@@ -342,7 +343,7 @@ func (m *model) trimmable(part PartitionID, offset int64) bool {
 		return false // kept for a day
 	}
 	for _, g := range m.groups {
-		if sh := m.h.g.fsm.groups[g.id]; g.owner && sh.topic == m.h.g.fsm.parts[part].topic && !g.acked[place{part, offset}] {
+		if sh := m.h.g.shareGroup(g.id); g.owner && sh.topic == m.h.g.partition(part).topic && !g.acked[place{part, offset}] {
 			return false
 		}
 	}
@@ -352,14 +353,14 @@ func (m *model) trimmable(part PartitionID, offset int64) bool {
 // checkWindow checks that committed settlements persist and that only acked or trimmed
 // records are settled.
 func (m *model) checkWindow(g *groupModel, w *window) {
-	for off := int64(0); off < w.part.log.End(); off++ {
-		at := place{w.part.id, off}
+	for off := int64(0); off < w.part.Log.End(); off++ {
+		at := place{w.part.ID, off}
 		settled := w.Settled(off)
 		if g.settled[at] && !settled {
-			m.h.failf("group %d, partition %d: committed settlement of offset %d was lost in a crash", g.id, w.part.id, off)
+			m.h.failf("group %d, partition %d: committed settlement of offset %d was lost in a crash", g.id, w.part.ID, off)
 		}
-		if settled && !g.acked[at] && off >= w.part.log.Start() {
-			m.h.failf("group %d, partition %d: offset %d is settled but was never acked", g.id, w.part.id, off)
+		if settled && !g.acked[at] && off >= w.part.Log.Start() {
+			m.h.failf("group %d, partition %d: offset %d is settled but was never acked", g.id, w.part.ID, off)
 		}
 	}
 }
@@ -394,10 +395,10 @@ func (m *model) checkKeys() {
 // each of its groups.
 func (m *model) nothingLeft() {
 	m.eachWindow(func(g *groupModel, w *window) {
-		for off := w.part.log.Start(); off < w.part.log.End(); off++ {
-			at := place{w.part.id, off}
+		for off := w.part.Log.Start(); off < w.part.Log.End(); off++ {
+			at := place{w.part.ID, off}
 			if g.held[at] == nil && !g.acked[at] {
-				m.h.failf("group %d, partition %d: offset %d was never delivered", g.id, w.part.id, off)
+				m.h.failf("group %d, partition %d: offset %d was never delivered", g.id, w.part.ID, off)
 			}
 		}
 	})
@@ -406,8 +407,8 @@ func (m *model) nothingLeft() {
 // allSettled checks that all acks are committed without further traffic.
 func (m *model) allSettled() {
 	m.eachWindow(func(g *groupModel, w *window) {
-		if n := w.Unsettled(w.part.log.End()); n != 0 {
-			m.h.failf("group %d, partition %d: %d records are accepted and not settled", g.id, w.part.id, n)
+		if n := w.Unsettled(w.part.Log.End()); n != 0 {
+			m.h.failf("group %d, partition %d: %d records are accepted and not settled", g.id, w.part.ID, n)
 		}
 	})
 }
@@ -415,14 +416,14 @@ func (m *model) allSettled() {
 // purge archives the ready records of a random group.
 func (m *model) purge() {
 	g := m.groups[m.h.rng.Intn(len(m.groups))]
-	sh := m.h.g.fsm.groups[g.id]
+	sh := m.h.g.shareGroup(g.id)
 	s := sh.topic.shard
 	for s.step() { // process pending requeues
 	}
 	s.call(func() {
 		m.eachWindow(func(of *groupModel, w *window) {
-			for off := int64(0); of == g && off < w.part.log.End(); off++ {
-				if at := (place{w.part.id, off}); g.held[at] == nil {
+			for off := int64(0); of == g && off < w.part.Log.End(); off++ {
+				if at := (place{w.part.ID, off}); g.held[at] == nil {
 					g.acked[at], g.now[at] = true, true
 				}
 			}
@@ -440,23 +441,23 @@ func (m *model) dropTopic() {
 	id := topicN(100)
 	id[0], id[1] = byte(m.drops>>8), byte(m.drops)
 	m.drops++
-	res, ok := h.do(createPartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
+	res, ok := h.do(fsm.CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if !ok {
 		return
 	}
-	part := PartitionID(res.ids[0])
-	res, ok = h.do(createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
+	part := PartitionID(res.IDs[0])
+	res, ok = h.do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
 	if !ok {
 		return
 	}
 	end := &ending{}
-	if _, err := h.g.Join(GroupID(res.ids[0]), kernel.ConsumerOptions{}, end); err != nil {
+	if _, err := h.g.Join(GroupID(res.IDs[0]), kernel.ConsumerOptions{}, end); err != nil {
 		h.failf("join: %v", err)
 	}
 	set := h.g.Targets(part)
 	before := m.newSent(0, nil)
 	h.g.Append(set, numbered(before.token), m, before.token) //nolint:errcheck // the result is checked below
-	if _, ok = h.do(topicCommand(cmdDropTopic, id, 2)); !ok {
+	if _, ok = h.do(fsm.DropTopicCommand(id, 2)); !ok {
 		return
 	}
 	after := m.newSent(0, nil)

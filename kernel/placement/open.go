@@ -3,9 +3,9 @@ package placement
 import (
 	"errors"
 	"fmt"
-	"io"
 	"path"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
@@ -83,33 +83,36 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	for _, s := range g.shards {
 		s.ahead = readAhead
 	}
-	m := g.fsm
-	m.loadKeys = keys.Load
-	m.open = func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
+	// open opens the log as of the last manifest. The others are those of retained checkpoints.
+	open := func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
 		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, SoleReplica: alone, Retained: kept[:len(kept)-1]}
 		return log.Open(cfg.FS, path.Join(cfg.Dir, "segments"), opts, newest)
 	}
-	if m.log, err = m.open(sole, snapshot.Manifests(kept)...); err != nil {
+	records, err := open(sole, snapshot.Manifests(kept)...)
+	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	m.logRef.Store(m.log)
-	for _, missing := range m.log.Missing() {
+	g.fsm.SetLog(records)
+	for _, missing := range records.Missing() {
 		text := "a segment file is missing or corrupt; its records cannot be read"
 		if !sole && cfg.Raft.Source != nil {
 			text = "a segment file is missing or corrupt; fetching it from another replica"
 		}
 		cfg.Logger.Error().Err(missing.Err).Str("segment", log.SegmentName(missing.ID)).Msg(text)
 	}
-	for _, id := range m.log.Repaired() {
+	for _, id := range records.Repaired() {
 		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
-	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
+	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, g.fsm, &g.metrics.Repair, cfg.Logger)
 	g.fetcher.Peers = func() bool { return !g.alone() }
 	g.fetcher.IsLeader = func() bool { return g.leading.Load() != 0 }
 	g.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
 	g.snapshots = g.newSnapshotWriter(store, kept)
-	m.snapshots, m.fetcher, m.index = g.snapshots, g.fetcher, meta.Index
+	g.fsm.Attach(fsm.Storage{
+		Writer: g.snapshots, Keys: keys, Fetcher: g.fetcher, Logger: cfg.Logger,
+		OpenLog: func(m *log.Manifest) (*log.Log, error) { return open(false, m) }, // the leader has the segments
+	}, meta.Index)
 	for _, s := range g.shards {
 		s.fetcher = g.fetcher
 	}
@@ -118,8 +121,8 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	g.disk.open(cfg, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
 	g.prop.room, g.prop.flushLags = g.checkDisk, g.flushLags
-	if err := m.restore(sv); err != nil {
-		return nil, nil, none, fmt.Errorf("placement: open group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, m.log.Close()))
+	if err := g.fsm.Load(sv); err != nil {
+		return nil, nil, none, fmt.Errorf("placement: open group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, records.Close()))
 	}
 	return g, store, meta, nil
 }
@@ -170,57 +173,10 @@ func (g *Group) flushLags() bool { return g.snapshots.Behind() && !g.snapshots.F
 // deferredFSM blocks calls until the group is fully constructed.
 type deferredFSM struct {
 	wired <-chan struct{}
-	*fsm
+	*fsm.Machine
 }
 
 func (l deferredFSM) Apply(entries []raftgroup.Entry) {
 	<-l.wired
-	l.fsm.Apply(entries)
-}
-
-// Restore replaces the whole state by that of a checkpoint which the leader
-// has sent, since this node was too far behind.
-func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
-	sv, rest, err := snapshot.Read(r, meta.Size)
-	if err != nil {
-		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
-	}
-	records, err := m.open(false, sv.Manifest) // the leader has the segments
-	if err != nil {
-		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
-	}
-	keyErr := m.out.run(func() error { return m.loadKeys(sv.Chain, rest, meta.Index) })
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.snapshots.Reset(sv.Manifest)
-	m.clear()
-	old := m.log
-	m.log, m.index, m.broken = records, meta.Index, false
-	m.logRef.Store(records)
-	if err := errors.Join(keyErr, m.restore(sv)); err != nil {
-		m.broken = true // the old state is gone
-		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
-	}
-	m.fetcher.Notify()
-	if err := old.Close(); err != nil {
-		m.snapshots.Logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
-	}
-	return nil
-}
-
-// clear drops all state before a restore. Remaining consumers and readers are redirected
-// to the leader rather than told that their topic was deleted.
-func (m *fsm) clear() {
-	for _, s := range m.shards {
-		m.emit(s, event{kind: evUnlead})
-	}
-	for _, p := range m.parts {
-		p.replaced.Store(true)
-	}
-	for id := range m.topics {
-		m.dropTopic(id)
-	}
-	clear(m.packetIDs)
-	m.sinceFlush.Store(0)
-	m.nextFlush = m.flushBytes
+	l.Machine.Apply(entries)
 }

@@ -4,25 +4,26 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // do logs a command and waits for its result; see changes for the topics argument. If
 // ctx ends, the outcome is unknown. Every command may be retried.
-func (g *Group) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (commandResult, error) {
+func (g *Group) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (fsm.CommandResult, error) {
 	ch, err := g.prop.command(body, topics...)
 	if err != nil {
-		return commandResult{}, err
+		return fsm.CommandResult{}, err
 	}
 	return result(ctx, ch)
 }
 
 // result waits for the result of a command.
-func result(ctx context.Context, ch <-chan commandResult) (commandResult, error) {
+func result(ctx context.Context, ch <-chan fsm.CommandResult) (fsm.CommandResult, error) {
 	select {
 	case res := <-ch:
-		return res, res.err
+		return res, res.Err
 	case <-ctx.Done():
-		return commandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
+		return fsm.CommandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
 	}
 }
 
@@ -30,7 +31,7 @@ func result(ctx context.Context, ch <-chan commandResult) (commandResult, error)
 // that needs a dead letter is not waited for. If the consumer's term has ended, it returns
 // CodeUnavailable, because the settlements may have been dropped.
 func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
-	var committed <-chan commandResult
+	var committed <-chan fsm.CommandResult
 	err := error(errStopped)
 	s := m.shard
 	s.call(func() {
@@ -41,7 +42,7 @@ func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
 			err = errNotLeading
 		default:
 			s.collect()
-			committed, err = s.prop.commandIn(s.term, barrierCommand())
+			committed, err = s.prop.commandIn(s.term, fsm.BarrierCommand())
 		}
 	})
 	if committed != nil {
@@ -54,7 +55,7 @@ func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
 func (g *Group) Ends(id kernel.TopicID) map[PartitionID]int64 {
 	ends := make(map[PartitionID]int64)
 	for _, p := range g.partitions(id) {
-		ends[p.id] = p.log.End()
+		ends[p.ID] = p.Log.End()
 	}
 	return ends
 }
@@ -62,7 +63,7 @@ func (g *Group) Ends(id kernel.TopicID) map[PartitionID]int64 {
 // Length returns the number of offsets that the partitions of a topic retain.
 func (g *Group) Length(id kernel.TopicID) (n int64) {
 	for _, p := range g.partitions(id) {
-		n += p.log.End() - p.log.Start()
+		n += p.Log.End() - p.Log.Start()
 	}
 	return n
 }
@@ -72,37 +73,35 @@ func (g *Group) Length(id kernel.TopicID) (n int64) {
 func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int64, error) {
 	var cuts map[PartitionID]int64
 	for _, p := range g.partitions(id) {
-		if p.log.Bytes() <= keep {
+		if p.Log.Bytes() <= keep {
 			continue
 		}
-		cut, err := p.log.SizeOffset(keep)
+		cut, err := p.Log.SizeOffset(keep)
 		if err != nil {
 			return cuts, kernel.Errorf(kernel.CodeInternal, "topic", id.String(), "%v", err)
 		}
 		if cuts == nil {
 			cuts = make(map[PartitionID]int64)
 		}
-		cuts[p.id] = cut
+		cuts[p.ID] = cut
 	}
 	return cuts, nil
 }
 
-func (g *Group) partitions(id kernel.TopicID) []*partition {
-	t := g.fsm.topic(id)
+func (g *Group) partitions(id kernel.TopicID) []*fsm.Partition {
+	t := g.fsm.Topic(id)
 	if t == nil {
 		return nil
 	}
-	g.fsm.table.mu.RLock()
-	defer g.fsm.table.mu.RUnlock()
-	return append([]*partition(nil), t.parts...)
+	return g.fsm.PartitionsOf(t)
 }
 
 // PurgeBelow archives a group's ready records below the given offsets and returns their
 // number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound.
 func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionID]int64) (int64, error) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
-		return 0, noGroup(id)
+		return 0, fsm.GroupNotFound(id)
 	}
 	var n int64
 	var settling bool // possibly from an earlier purge that was not awaited
@@ -113,13 +112,13 @@ func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionI
 			return
 		}
 		for _, w := range sh.windows {
-			settling = settling || w.AckFloor() < below[w.part.id] && w.Settling() > 0
+			settling = settling || w.AckFloor() < below[w.part.ID] && w.Settling() > 0
 		}
 	})
 	if err != nil || n == 0 && !settling {
 		return 0, err
 	}
-	if _, err := g.do(ctx, barrierCommand()); err != nil { // ordered after the settlements
+	if _, err := g.do(ctx, fsm.BarrierCommand()); err != nil { // ordered after the settlements
 		return 0, err
 	}
 	return n, nil
@@ -127,14 +126,14 @@ func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionI
 
 func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64, err error) {
 	if sh.gone {
-		return 0, noGroup(sh.id)
+		return 0, fsm.GroupNotFound(sh.ID)
 	}
 	if s.term == 0 {
 		return 0, errNotLeading
 	}
 	behind := false
 	for _, w := range sh.windows {
-		behind = behind || w.AckFloor() < below[w.part.id]
+		behind = behind || w.AckFloor() < below[w.part.ID]
 	}
 	if !behind {
 		return 0, nil
@@ -142,7 +141,7 @@ func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64
 	s.activate(sh)
 	sh.extend()
 	for _, w := range sh.windows {
-		n += w.PurgeBelow(below[w.part.id])
+		n += w.PurgeBelow(below[w.part.ID])
 	}
 	s.touch(sh)
 	s.collect()
@@ -160,21 +159,21 @@ type Progress struct {
 // Progress asks the shard for a group's position in each partition. Errors:
 // CodeNotFound.
 func (g *Group) Progress(id GroupID) ([]Progress, error) {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
-		return nil, noGroup(id)
+		return nil, fsm.GroupNotFound(id)
 	}
 	var list []Progress
-	err := error(noGroup(id))
+	err := error(fsm.GroupNotFound(id))
 	sh.topic.shard.call(func() {
 		if sh.gone {
 			return
 		}
 		err, list = nil, make([]Progress, 0, len(sh.windows))
 		for _, w := range sh.windows {
-			end := w.part.log.End()
+			end := w.part.Log.End()
 			list = append(list, Progress{
-				Partition: w.part.index, Start: w.part.log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
+				Partition: w.part.Index, Start: w.part.Log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
 			})
 		}
 	})

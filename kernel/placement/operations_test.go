@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -12,8 +13,8 @@ import (
 func TestMarkIfEmpty(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
-		sh := g.fsm.share(id)
-		var ends []end
+		sh := g.shareGroup(id)
+		var ends []fsm.PartitionEnd
 		empty := false
 		look := func() { sh.topic.shard.call(func() { ends, empty = sh.emptyAt() }) }
 		if look(); !empty || len(ends) != 2 {
@@ -21,7 +22,7 @@ func TestMarkIfEmpty(t *testing.T) {
 		}
 		publish(t, g, g.Targets(parts[1]), 0, 1)
 		for range 2 { // a command may be applied twice
-			_, err := g.do(soon(t), markCommand(id, 2, ends))
+			_, err := g.do(soon(t), fsm.MarkCommand(id, 2, ends))
 			code(t, err, kernel.CodePrecondition)
 		}
 		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodePrecondition)

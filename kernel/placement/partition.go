@@ -15,12 +15,8 @@ type Partition struct{ p *partition }
 // PartitionOf opens the partition of a topic with that number in it, on any replica:
 // CodeNotFound.
 func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) {
-	g.fsm.table.mu.RLock()
-	defer g.fsm.table.mu.RUnlock()
-	if t := g.fsm.topics[id]; t != nil {
-		if p := t.part(index); p != nil {
-			return &Partition{p}, nil
-		}
+	if p := g.fsm.PartitionOf(id, index); p != nil {
+		return &Partition{partitionOf(p)}, nil
 	}
 	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "partition %d is not on this replica", index)
 }
@@ -28,42 +24,35 @@ func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) 
 // PartitionUsage returns a partition's start offset and its size in bytes on this
 // replica, without allocating. ok is false if the partition does not exist.
 func (g *Group) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
-	g.fsm.table.mu.RLock()
-	defer g.fsm.table.mu.RUnlock()
-	if t := g.fsm.topics[id]; t != nil {
-		if p := t.part(index); p != nil {
-			return p.log.Start(), p.log.Bytes(), true
-		}
-	}
-	return 0, 0, false
+	return g.fsm.PartitionUsage(id, index)
 }
 
 // ID returns the partition's number.
-func (p *Partition) ID() PartitionID { return p.p.id }
+func (p *Partition) ID() PartitionID { return p.p.ID }
 
 // Bounds returns the first readable offset and the next offset to be given.
-func (p *Partition) Bounds() (start, end int64) { return p.p.log.Start(), p.p.log.End() }
+func (p *Partition) Bounds() (start, end int64) { return p.p.Log.Start(), p.p.Log.End() }
 
 // Read appends whole stored batches to dst, beginning with the one that
 // contains offset, until maxBytes is reached; at least one batch if there is
 // any, even if larger. Nothing is appended at end. CodeOutOfRange,
 // CodeCorrupt, CodeDropped, CodeUnavailable (not at the moment).
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
-	dst, err := p.p.log.Read(offset, maxBytes, dst)
+	dst, err := p.p.Log.Read(offset, maxBytes, dst)
 	return dst, p.translate(err)
 }
 
 // Index returns the partition's number in its topic.
-func (p *Partition) Index() int32 { return p.p.index }
+func (p *Partition) Index() int32 { return p.p.Index }
 
 // CheckCorrupt rereads offset and returns the corrupt range; ok is false if it is
 // readable.
 func (p *Partition) CheckCorrupt(offset int64) (d CorruptRange, ok bool) {
-	_, err := p.p.log.Read(offset, 1, nil)
+	_, err := p.p.Log.Read(offset, 1, nil)
 	if err == nil {
 		return d, false
 	}
-	d.First, d.Alone, d.Permanent = offset, p.p.log.SoleReplica() || p.puller().Lost(err), isPermanent(err)
+	d.First, d.Alone, d.Permanent = offset, p.p.Log.SoleReplica() || p.puller().Lost(err), isPermanent(err)
 	d.Last, ok = badEnd(err, offset)
 	return d, ok
 }
@@ -80,7 +69,7 @@ func (p *Partition) translate(err error) error {
 	case errors.Is(err, log.ErrOutOfRange):
 		code = kernel.CodeOutOfRange
 	case errors.Is(err, log.ErrDropped):
-		if code = kernel.CodeDropped; p.p.replaced.Load() {
+		if code = kernel.CodeDropped; p.p.Replaced.Load() {
 			code = kernel.CodeUnavailable // the caller must look it up again
 		}
 	case errors.Is(err, log.ErrCorrupt):
@@ -92,13 +81,13 @@ func (p *Partition) translate(err error) error {
 		code = kernel.CodeUnavailable
 		p.puller().Prioritize()
 	}
-	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.id), "%v", err)
+	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.ID), "%v", err)
 }
 
 // TimeOffset returns the first record with a timestamp of at least ts (ms), or the end
 // offset and -1. Unreadable records give Read's errors rather than being skipped.
 func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
-	offset, timestamp, err = p.p.log.TimeOffset(ts)
+	offset, timestamp, err = p.p.Log.TimeOffset(ts)
 	return offset, timestamp, p.translate(err)
 }
 
@@ -106,8 +95,8 @@ func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 // offset, the start moves or the partition is dropped, at once if there is
 // something to read already. cancel ends the watch.
 func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
-	p.p.log.Watch(offset, ready)
-	return func() { p.p.log.Unwatch(ready) }
+	p.p.Log.Watch(offset, ready)
+	return func() { p.p.Log.Unwatch(ready) }
 }
 
 // Offset resolves a position to an offset within the bounds. Its errors are those of
@@ -136,7 +125,7 @@ type Cursor struct {
 
 // Cursor returns a cursor at offset.
 func (p *Partition) Cursor(offset int64) Cursor {
-	c := Cursor{p.p.log.Cursor(), p}
+	c := Cursor{p.p.Log.Cursor(), p}
 	c.SeekTo(offset)
 	return c
 }

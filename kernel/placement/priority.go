@@ -1,10 +1,8 @@
 package placement
 
 import (
-	"bytes"
 	"errors"
 	"math"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
@@ -26,19 +24,6 @@ const (
 	// highestNormal is the highest priority that a quorum queue treats as normal.
 	highestNormal = 4
 )
-
-// priorityLevels returns the number of share group levels that limits need.
-func priorityLevels(l *kernel.Limits) int {
-	switch {
-	case l == nil:
-		return 0
-	case l.Quorum:
-		return 2
-	case l.MaxPriority > 0:
-		return int(l.MaxPriority) + 1
-	}
-	return 0
-}
 
 // levelOf returns a record's priority level in a group.
 func (sh *shareGroup) levelOf(v *record.View) int {
@@ -63,36 +48,9 @@ func parsePriority(value []byte) (n int) {
 	return n
 }
 
-var priorityHeader = []byte(kernel.HeaderPriority)
-
-// mayHavePriority reports, without decoding it, whether a batch can hold a record with a
-// priority above 0.
-func mayHavePriority(batch []byte) bool {
-	if attributes := record.Attributes(batch); attributes&record.AttrBrokerEncoded != 0 {
-		return attributes&record.AttrPrioritized != 0
-	}
-	return record.BatchCodec(batch) != record.None || bytes.Contains(batch, priorityHeader)
-}
-
-// hasPriorityGroup reports whether a group of the topic delivers by priority.
-func (t *topic) hasPriorityGroup() bool {
-	return slices.ContainsFunc(t.groups, func(g *shareGroup) bool { return priorityLevels(g.spec.Limits) > 0 })
-}
-
-// trackPriorities starts or stops maintaining partition.prioritized. Records appended
-// before it starts may have any priority.
-func (t *topic) trackPriorities() {
-	was := t.prioritizing
-	if t.prioritizing = t.hasPriorityGroup(); t.prioritizing && !was {
-		for _, p := range t.parts {
-			p.prioritized.Store(p.log.End())
-		}
-	}
-}
-
 // mayPrioritize reports whether unsettled records of a window can have priorities.
 func (sh *shareGroup) mayPrioritize(w *window) bool {
-	return sh.policy.Levels > 0 && w.part.prioritized.Load() > w.AckFloor()
+	return sh.policy.Levels > 0 && w.part.Prioritized.Load() > w.AckFloor()
 }
 
 // rank extends a group's priority index within the step's budget, and queues the group
@@ -120,7 +78,7 @@ func (s *shard) rankBelow(sh *shareGroup, w *window, below int64, budget int) {
 			return
 		}
 		if w.peekCursor == nil {
-			w.peekCursor = w.part.log.Cursor()
+			w.peekCursor = w.part.Log.Cursor()
 		}
 		w.peekCursor.SeekTo(next)
 		switch v, err := w.peekCursor.Next(); {
@@ -160,7 +118,7 @@ func (w *window) cursorFor(offset int64, alternating bool) *log.Cursor {
 		w.cursor, w.otherCursor = w.otherCursor, w.cursor
 	}
 	if w.cursor == nil {
-		w.cursor = w.part.log.Cursor()
+		w.cursor = w.part.Log.Cursor()
 	}
 	return w.cursor
 }

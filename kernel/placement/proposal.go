@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -20,29 +21,17 @@ type pending struct {
 	delta int32 // index of its record in the batch
 }
 
-// batchResult is the result of applying one batch.
-type batchResult struct {
-	base int64 // offset of its first record, -1 if it has not exactly one target
-	err  error
-}
-
-// commandResult is the result of applying one command.
-type commandResult struct {
-	ids []uint64
-	err error
-}
-
 // proposal is an in-flight log entry with the callers that await its outcome.
 type proposal struct {
 	counter    uint64
 	term       uint64 // leadership that made its settlements
 	pend       []pending
-	commands   []chan<- commandResult // in entry order, capacity 1; nil if not awaited
-	settles    []byte                 // its settlement sections, to repeat them
-	changes    []kernel.TopicID       // whose changes end with it
-	bytes      int64                  // held against the in-flight budget
-	guards     []guarded              // amounts held against length limits
-	proposedAt int64                  // monotonic nanoseconds
+	commands   []chan<- fsm.CommandResult // in entry order, capacity 1; nil if not awaited
+	settles    []byte                     // its settlement sections, to repeat them
+	changes    []kernel.TopicID           // whose changes end with it
+	bytes      int64                      // held against the in-flight budget
+	guards     []guarded                  // amounts held against length limits
+	proposedAt int64                      // monotonic nanoseconds
 
 	// unknown is set when Raft cannot tell the outcome. Applying any entry of a term above
 	// suspect proves that this one was lost. deadline ends the wait, in nanoseconds.
@@ -51,32 +40,26 @@ type proposal struct {
 	deadline int64
 	skipped  bool // an installed checkpoint may contain it
 
-	// Set when it is resolved.
-	err      error // applies to the whole entry
-	outdated bool  // its commands were skipped as stale
-	results  []batchResult
-	answers  []commandResult
-	keyed    [][]byte // keyed writes to be made before the answers go out
-	index    uint64   // log index of the entry
+	fsm.Outcome // set when it is resolved
 }
 
 // result returns the outcome of one publish.
 func (f *proposal) result(p *pending) kernel.Result {
-	if f.err != nil {
-		return kernel.Result{Offset: -1, Err: f.err}
+	if f.Err != nil {
+		return kernel.Result{Offset: -1, Err: f.Err}
 	}
 	switch {
-	case int(p.batch) < len(f.results):
-	case f.outdated:
+	case int(p.batch) < len(f.Results):
+	case f.Outdated:
 		return kernel.Result{Offset: -1, Err: errUnknown}
 	default:
 		return kernel.Result{Offset: -1}
 	}
-	r := f.results[p.batch]
-	if r.err != nil || r.base < 0 {
-		return kernel.Result{Offset: -1, Err: r.err}
+	r := f.Results[p.batch]
+	if r.Err != nil || r.Base < 0 {
+		return kernel.Result{Offset: -1, Err: r.Err}
 	}
-	return kernel.Result{Offset: r.base + int64(p.delta)}
+	return kernel.Result{Offset: r.Base + int64(p.delta)}
 }
 
 // reset empties the proposal, keeping slices of normal size.
@@ -84,19 +67,20 @@ func (f *proposal) reset() {
 	const keep = 1 << 14
 	clear(f.pend) // lets go of the completions
 	clear(f.commands)
-	clear(f.results)
-	clear(f.answers)
-	clear(f.keyed)
+	clear(f.Results)
+	clear(f.Answers)
+	clear(f.Puts)
 	old := *f
-	*f = proposal{commands: old.commands[:0], answers: old.answers[:0], keyed: old.keyed[:0], changes: old.changes[:0]}
+	*f = proposal{commands: old.commands[:0], changes: old.changes[:0]}
+	f.Answers, f.Puts = old.Answers[:0], old.Puts[:0]
 	if cap(old.pend) <= keep {
 		f.pend = old.pend[:0]
 	}
 	if cap(old.settles) <= 4*keep {
 		f.settles = old.settles[:0]
 	}
-	if cap(old.results) <= keep {
-		f.results = old.results[:0]
+	if cap(old.Results) <= keep {
+		f.Results = old.Results[:0]
 	}
 }
 
@@ -324,8 +308,8 @@ func (t *setTable) cleanOne(id PartitionID) {
 
 func (g *Group) newSet(parts []PartitionID) *TargetSet {
 	s := &TargetSet{parts: parts, ordered: slices.ContainsFunc(parts, func(id PartitionID) bool {
-		p := g.fsm.partition(id)
-		return p != nil && p.topic.ordered
+		p := g.partition(id)
+		return p != nil && p.topic.Ordered
 	})}
 	p := g.prop
 	p.mu.Lock()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -40,7 +41,7 @@ type proposer struct {
 	boot   uint64
 	// delay starts the settlement batching timer.
 	delay func()
-	// flushLags reports whether publishers should wait for the flusher.
+	// flushLags reports whether publishers should wait for the snapshot writer.
 	flushLags func() bool
 
 	sendMu      sync.Mutex // held from take to Propose, which preserves order
@@ -103,7 +104,7 @@ func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, do
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.sendDue()
+		p.SendDue()
 	}
 	return nil
 }
@@ -179,7 +180,7 @@ func (p *proposer) leave(d *pendingEntry) {
 	p.mu.Unlock()
 	switch {
 	case due:
-		p.sendDue()
+		p.SendDue()
 	case wait:
 		p.delay()
 	}
@@ -197,16 +198,16 @@ func (p *proposer) settleTimeout() {
 	p.mu.Lock()
 	p.waiting, p.lapsed = false, !p.open.empty()
 	p.mu.Unlock()
-	p.sendDue()
+	p.SendDue()
 }
 
 // command adds a command and returns its result channel; see changes for the topics.
-func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan commandResult, error) {
+func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	return p.commandIn(0, body, topics...)
 }
 
 // commandIn is command in one term only, unless that is 0.
-func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID) (<-chan commandResult, error) {
+func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
 	if p.stopped || p.term == 0 || term != 0 && term != p.term {
 		err := errNotLeading
@@ -220,14 +221,14 @@ func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID)
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.sendDue()
+		p.SendDue()
 	}
 	return ch, nil
 }
 
 // request adds a command to a draft. The caller holds mu.
-func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicID) <-chan commandResult {
-	ch := make(chan commandResult, 1)
+func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicID) <-chan fsm.CommandResult {
+	ch := make(chan fsm.CommandResult, 1)
 	d.commands = append(d.commands, body)
 	d.proposal.commands = append(d.proposal.commands, ch)
 	d.proposal.changes = append(d.proposal.changes, topics...)
@@ -247,8 +248,8 @@ func (p *proposer) due() bool {
 	return p.running == 0 && !p.open.empty() && (p.open.urgent || p.lapsed)
 }
 
-// sendDue proposes the entries that are due.
-func (p *proposer) sendDue() {
+// SendDue proposes the entries that are due.
+func (p *proposer) SendDue() {
 	p.sendMu.Lock()
 	defer p.sendMu.Unlock()
 	for {
@@ -307,7 +308,7 @@ func (p *proposer) failed(counter uint64, cause error) {
 		if f.term == p.term && len(f.settles) > 0 {
 			p.retry(f)
 		}
-		f.err = errNotApplied
+		f.Err = errNotApplied
 		p.out.post(f)
 	} else {
 		f.unknown, f.suspect, f.deadline = true, max(p.log.Candidacy(), f.term), p.clock.mono()+int64(unknownTimeout)
@@ -320,8 +321,11 @@ func (p *proposer) failed(counter uint64, cause error) {
 	}
 }
 
-// applied returns the proposal of an entry from this process, or nil if it timed out.
-func (p *proposer) applied(counter uint64) *proposal {
+// Take returns the proposal of an entry from this process, or nil if it timed out.
+func (p *proposer) Take(boot, counter uint64) fsm.Proposal {
+	if boot != p.boot {
+		return nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.find(counter)
@@ -336,9 +340,9 @@ func (p *proposer) applied(counter uint64) *proposal {
 	return f
 }
 
-// reached records that all entries before term are applied, so missing ones of lower
+// Reached records that all entries before term are applied, so missing ones of lower
 // terms are lost.
-func (p *proposer) reached(term uint64) {
+func (p *proposer) Reached(term uint64) {
 	p.mu.Lock()
 	p.reachedTerm = max(p.reachedTerm, term)
 	p.mu.Unlock()
@@ -350,9 +354,9 @@ func (p *proposer) missing(term uint64) {
 	p.resolve(func(f *proposal) bool { return f.unknown && !f.skipped && f.suspect < term }, errNotApplied)
 }
 
-// skip records that a checkpoint replaced unapplied entries, possibly including
+// Skip records that a checkpoint replaced unapplied entries, possibly including
 // in-flight ones.
-func (p *proposer) skip() {
+func (p *proposer) Skip() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, f := range p.proposals {
@@ -381,7 +385,7 @@ func (p *proposer) resolve(which func(*proposal) bool, err *kernel.Error) {
 		if !f.unknown {
 			p.running--
 		}
-		f.err = err
+		f.Err = err
 		p.release(f)
 		gone = append(gone, f)
 		return true
@@ -426,7 +430,7 @@ func (p *proposer) drop(err *kernel.Error, stop bool) {
 	p.term, p.stopped = 0, p.stopped || stop
 	var gone []*proposal
 	for _, d := range append(p.full, p.open) {
-		d.proposal.err = err
+		d.proposal.Err = err
 		p.release(d.proposal)
 		gone = append(gone, d.proposal)
 	}
@@ -473,7 +477,7 @@ func (g *Group) appendLacking(p *publication) error {
 	if p.key.ID == (kernel.DedupID{}) {
 		return g.appendPartly(p)
 	}
-	missing := g.fsm.missingTargets(p.set, p.key.ID, g.prop.clock.wall())
+	missing := g.fsm.MissingTargets(p.set.parts, p.key.ID, g.prop.clock.wall())
 	switch {
 	case len(missing) > 0:
 		p.set = g.Targets(missing...)
@@ -526,7 +530,7 @@ func (p *proposer) append(pub *publication, most int) error {
 	if pub.command != nil {
 		switch { // the completion of a record covers both
 		case pub.key.Session != "":
-			d.post(putIfStoredCommand(int32(len(d.batches)-1), pub.command), nil, 0)
+			d.post(fsm.PutIfStoredCommand(int32(len(d.batches)-1), pub.command), nil, 0)
 		case pub.set != nil:
 			d.post(pub.command, nil, 0)
 		default:
@@ -537,7 +541,7 @@ func (p *proposer) append(pub *publication, most int) error {
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.sendDue()
+		p.SendDue()
 	}
 	return nil
 }
@@ -649,8 +653,8 @@ func (p *proposer) tailOf(id PartitionID) *tail {
 	return t
 }
 
-// forget drops the tail of a partition that is gone.
-func (p *proposer) forget(id PartitionID) {
+// Forget drops the tail of a partition that is gone.
+func (p *proposer) Forget(id PartitionID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.tails, id)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
@@ -50,7 +51,7 @@ type stepped struct {
 func newStepped(t testing.TB) *stepped {
 	s := &stepped{log: &fakeLog{term: 1}, now: time.UnixMilli(1_700_000_000_000)}
 	g := newGroup(Config{Shards: 1, Boot: 7, Now: func() time.Time { return s.now }})
-	g.fsm.log = newVolatileLog()
+	g.fsm.SetLog(newVolatileLog())
 	g.prop.log = s.log
 	g.prop.delay = func() { s.delayed++ }
 	g.shards[0].manual = true
@@ -73,7 +74,7 @@ func (s *stepped) step() {
 }
 
 // command proposes a command and applies it in the current term.
-func (s *stepped) command(t testing.TB, body []byte) commandResult {
+func (s *stepped) command(t testing.TB, body []byte) fsm.CommandResult {
 	t.Helper()
 	ch, err := s.prop.command(body)
 	must(t, err)
@@ -87,7 +88,7 @@ func (s *stepped) topic(t testing.TB, parts int) []PartitionID {
 		specs[i].Index = int32(i)
 	}
 	var ids []PartitionID
-	for _, id := range s.command(t, createPartitionsCommand(topicN(1), specs, 1)).ids {
+	for _, id := range s.command(t, fsm.CreatePartitionsCommand(topicN(1), specs, 1)).IDs {
 		ids = append(ids, PartitionID(id))
 	}
 	return ids
@@ -100,14 +101,14 @@ func TestOutcomes(t *testing.T) {
 	other := func(term uint64) act { // applies an entry from another node
 		return func(s *stepped, _ int) {
 			h := entry.Header{Boot: 99, Counter: 1, Term: term}
-			s.fsm.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), barrierCommand())}})
+			s.fsm.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), fsm.BarrierCommand())}})
 		}
 	}
 	later := func(s *stepped, _ int) { s.now = s.now.Add(unknownTimeout); s.tick() }
 	lost := func(s *stepped, _ int) { s.onUnlead() }
 	lead := func(term uint64) act { return func(s *stepped, _ int) { s.onLead(term) } }
 	stood := func(term uint64) act { return func(s *stepped, _ int) { s.log.term = term } }
-	installed := func(s *stepped, _ int) { must(t, s.fsm.restore(&snapshot.State{})) }
+	installed := func(s *stepped, _ int) { must(t, s.fsm.Load(&snapshot.State{})) }
 	end := func(s *stepped, _ int) { s.prop.stop(); s.prop.abandon() }
 	const none = kernel.Code(255)
 	notApplied, unknown := fail(raftgroup.ErrNotApplied), fail(raftgroup.ErrUnknown)
@@ -225,14 +226,14 @@ func TestGroupCommit(t *testing.T) {
 		}
 		s.commit(base+i, 1)
 	}
-	p := s.fsm.parts[1]
-	if p.log.End() != 1024 {
-		t.Fatalf("partition has %d records, want 1024", p.log.End())
+	p := s.partition(1)
+	if p.Log.End() != 1024 {
+		t.Fatalf("partition has %d records, want 1024", p.Log.End())
 	}
 	add(2 << 20) // an oversized record gets its own entry
 	s.commit(len(s.log.entries)-1, 1)
-	if p.log.End() != 1025 {
-		t.Fatalf("partition has %d records, want 1025", p.log.End())
+	if p.Log.End() != 1025 {
+		t.Fatalf("partition has %d records, want 1025", p.Log.End())
 	}
 }
 
@@ -241,7 +242,7 @@ func TestGroupCommit(t *testing.T) {
 func TestSettlementsAreBatched(t *testing.T) {
 	s := newStepped(t)
 	set := s.Targets(s.topic(t, 1)...)
-	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
+	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(set, numbered(0), nil, 0))
 	must(t, s.Append(set, numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
@@ -263,7 +264,7 @@ func TestSettlementsAreBatched(t *testing.T) {
 	if len(s.log.entries) != before+1 {
 		t.Fatal("settlement was not proposed after the delay")
 	}
-	w := s.fsm.groups[id].windows[0]
+	w := s.shareGroup(id).windows[0]
 	s.commit(before, 2) // committed in a later term than it was created in
 	if w.Settled(0) {
 		t.Fatal("settlement from an earlier term was applied")
@@ -280,8 +281,8 @@ func TestSettlementsAreBatched(t *testing.T) {
 		t.Fatal("unapplied settlement was not proposed again")
 	}
 	s.commit(before+2, 1)
-	if !w.Settled(1) || w.part.log.End() != 2 {
-		t.Fatalf("settled = %v with %d records, want true and 2", w.Settled(1), w.part.log.End())
+	if !w.Settled(1) || w.part.Log.End() != 2 {
+		t.Fatalf("settled = %v with %d records, want true and 2", w.Settled(1), w.part.Log.End())
 	}
 }
 
@@ -315,7 +316,7 @@ func TestOrder(t *testing.T) {
 			s.commit(next, 1)
 		}
 		for _, id := range parts {
-			if got := contents(t, s.fsm.parts[id]); !slices.Equal(got, want[id]) {
+			if got := contents(t, s.partition(id)); !slices.Equal(got, want[id]) {
 				rt.Fatalf("partition %d: %v, want %v", id, got, want[id])
 			}
 		}
@@ -328,7 +329,7 @@ func TestOrder(t *testing.T) {
 }
 
 func contents(t testing.TB, p *partition) (packetIDs []uint64) {
-	c := p.log.Cursor()
+	c := p.Log.Cursor()
 	for {
 		v, err := c.Next()
 		must(t, err)

@@ -2,11 +2,10 @@ package placement
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
@@ -17,7 +16,7 @@ import (
 // qos2Request is a consumer's QoS 2 operation on a record.
 type qos2Request struct {
 	op        byte
-	reject    bool // with opAccept: reject the record and free the packet ID
+	reject    bool // with OpAccept: reject the record and free the packet ID
 	id        kernel.QoS2ID
 	partition int32
 	offset    int64
@@ -31,21 +30,21 @@ func (m *Consumer) SetEpoch(epoch uint64) { m.epoch.Store(epoch) }
 // once kernel.QoS2Receiver.Bound is called. The consumer must have joined with a
 // Session. None of the QoS 2 methods blocks.
 func (m *Consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.pinAct(qos2Request{op: opBind, id: id, partition: partition, offset: offset})
+	m.pinAct(qos2Request{op: fsm.OpBind, id: id, partition: partition, offset: offset})
 }
 
 // AcceptQoS2 acks a bound record; Received is called when that is durable.
 func (m *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.pinAct(qos2Request{op: opAccept, id: id, partition: partition, offset: offset})
+	m.pinAct(qos2Request{op: fsm.OpAccept, id: id, partition: partition, offset: offset})
 }
 
 // RejectQoS2 rejects a bound record and frees its packet ID.
 func (m *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.pinAct(qos2Request{op: opAccept, reject: true, id: id, partition: partition, offset: offset})
+	m.pinAct(qos2Request{op: fsm.OpAccept, reject: true, id: id, partition: partition, offset: offset})
 }
 
 // CompleteQoS2 frees the packet ID of an accepted record.
-func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) { m.pinAct(qos2Request{op: opComplete, id: id}) }
+func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) { m.pinAct(qos2Request{op: fsm.OpComplete, id: id}) }
 
 func (m *Consumer) pinAct(a qos2Request) {
 	m.mu.Lock()
@@ -83,7 +82,7 @@ func (m *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool) {
 		if m.share.gone || w == nil {
 			return
 		}
-		c := w.part.log.Cursor()
+		c := w.part.Log.Cursor()
 		defer c.Release()
 		c.SeekTo(p.Offset)
 		if v, err := c.Next(); err == nil && v != nil && v.Offset == p.Offset {
@@ -108,7 +107,7 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 	}
 	// Consumer requests precede events, so the group may be deleted without the shard
 	// knowing yet.
-	if m.share.group == nil || m.share.deleted.Load() {
+	if m.share.group == nil || m.share.Deleted.Load() {
 		s.handleQoS2Deleted(m, acts)
 		return
 	}
@@ -117,19 +116,19 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 	for i := range acts {
 		a := &acts[i]
 		switch a.op {
-		case opBind:
+		case fsm.OpBind:
 			w := sh.window(a.partition)
 			if w == nil || sh.takeStale(m, a.partition, a.offset) || !sh.group.Pass(m.id, s.sessionHolder(sh, m.session), a.partition, a.offset) {
 				m.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}
-			changes = appendBind(changes, a.id, m.epoch.Load(), sh.id, w.part.id, a.offset)
+			changes = fsm.AppendBind(changes, a.id, m.epoch.Load(), sh.ID, w.part.ID, a.offset)
 			wait.pinned = append(wait.pinned, a.id.PacketID)
 			wait.offsets = append(wait.offsets, kernel.RecordID{Partition: a.partition, Offset: a.offset})
-		case opAccept:
+		case fsm.OpAccept:
 			changes = s.settleBound(m, a, changes, &wait, now)
 		default:
-			changes = appendPinOp(changes, opComplete, a.id)
+			changes = fsm.AppendQoS2Op(changes, fsm.OpComplete, a.id)
 		}
 		n++
 	}
@@ -138,7 +137,7 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 	if n == 0 {
 		return
 	}
-	s.qos2Ops = appendPinRun(s.qos2Ops, m.session, n, changes)
+	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, m.session, n, changes)
 	if len(wait.pinned)+len(wait.taken) > 0 {
 		s.waits = append(s.waits, wait)
 	}
@@ -151,10 +150,10 @@ func (s *shard) handleQoS2Deleted(m *Consumer, acts []qos2Request) {
 		a := &acts[i]
 		packetID := []uint16{a.id.PacketID}
 		switch to, _ := m.to.(kernel.QoS2Receiver); {
-		case a.op == opComplete || a.reject:
-			s.qos2Ops = appendPinRun(s.qos2Ops, m.session, 1, appendPinOp(nil, opComplete, a.id))
+		case a.op == fsm.OpComplete || a.reject:
+			s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, m.session, 1, fsm.AppendQoS2Op(nil, fsm.OpComplete, a.id))
 		case to == nil:
-		case a.op == opBind:
+		case a.op == fsm.OpBind:
 			to.Bound(packetID, errNotHeld)
 		default:
 			to.Received(packetID, nil)
@@ -164,9 +163,9 @@ func (s *shard) handleQoS2Deleted(m *Consumer, acts []qos2Request) {
 
 // settleBound settles a bound record, unless an earlier connection did.
 func (s *shard) settleBound(m *Consumer, a *qos2Request, changes []byte, wait *qos2Wait, now int64) []byte {
-	outcome, op := sharegroup.Accept, byte(opAccept)
+	outcome, op := sharegroup.Accept, byte(fsm.OpAccept)
 	if a.reject {
-		outcome, op = sharegroup.Reject, opComplete
+		outcome, op = sharegroup.Reject, fsm.OpComplete
 	} else {
 		wait.taken = append(wait.taken, a.id.PacketID)
 	}
@@ -177,7 +176,7 @@ func (s *shard) settleBound(m *Consumer, a *qos2Request, changes []byte, wait *q
 		m.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}
-	return appendPinOp(changes, op, a.id)
+	return fsm.AppendQoS2Op(changes, op, a.id)
 }
 
 // sessionHolder returns the consumer that holds a session's bound records.
@@ -221,29 +220,28 @@ func (s *shard) reacquireBound(sh *shareGroup) {
 }
 
 // onQoS2Event applies a binding event from the state machine.
-func (s *shard) onQoS2Event(e *event) {
-	sh := e.share
-	if e.kind == evForgotten {
+func (s *shard) onQoS2Event(sh *shareGroup, e *event) {
+	if e.Kind == fsm.EventForgotten {
 		if !sh.gone {
-			s.closeSessionHolder(sh, e.session, true)
+			s.closeSessionHolder(sh, e.Session, true)
 		}
 		return
 	}
-	at := kernel.RecordID{Partition: e.part.index, Offset: e.n}
+	at := kernel.RecordID{Partition: e.Partition.Index, Offset: e.Offset}
 	switch {
-	case e.kind == evUnbound:
+	case e.Kind == fsm.EventUnbound:
 		delete(sh.bound, at)
 		if _, ok := sh.abandoned[at]; ok {
 			delete(sh.abandoned, at)
 			s.updateEnforcement(sh)
 		}
-	case isAbandonedName(e.session):
-		s.onAbandoned(sh, at, &abandonedDelivery{name: e.session, id: e.pin})
+	case fsm.IsAbandonedName(e.Session):
+		s.onAbandoned(sh, at, &abandonedDelivery{name: e.Session, id: e.QoS2ID})
 	default:
 		if sh.bound == nil {
 			sh.bound = make(map[kernel.RecordID]string)
 		}
-		sh.bound[at] = e.session
+		sh.bound[at] = e.Session
 	}
 }
 
@@ -252,7 +250,7 @@ func (s *shard) commitQoS2() {
 	if len(s.qos2Ops) == 0 {
 		return
 	}
-	body := append([]byte{cmdQoS2}, s.qos2Ops...)
+	body := fsm.QoS2Command(s.qos2Ops)
 	s.qos2Ops = s.qos2Ops[:0]
 	f := &qos2Proposal{shard: s, waits: slices.Clone(s.waits)}
 	clear(s.waits)
@@ -264,7 +262,7 @@ func (s *shard) commitQoS2() {
 	s.section, s.urgent = s.section[:0], false
 }
 
-// qos2Proposal is an in-flight cmdQoS2 command.
+// qos2Proposal is an in-flight fsm.QoS2Command.
 type qos2Proposal struct {
 	shard *shard
 	waits []qos2Wait
@@ -278,7 +276,7 @@ func (f *qos2Proposal) Completed(_ uint64, res kernel.Result) {
 		if m := w.member; len(w.pinned) > 0 {
 			err := res.Err
 			if err == nil && f.shard.isFenced(m.session, m.epoch.Load()) {
-				err, failed = errFenced, true
+				err, failed = fsm.ErrFenced, true
 			}
 			m.notifyBound(w.pinned, err)
 		}
@@ -340,47 +338,6 @@ func (p *proposer) settleWith(term uint64, section, command []byte, done kernel.
 	return nil
 }
 
-// A record bound to a session may have reached the client, so it is rejected rather than
-// redelivered when the session ends (MQTT-4.8.2-5). Until that is logged it stays bound
-// under a reserved name, so that no crash or new leader delivers it.
-
-// abandonedName returns the reserved session name for deliveries abandoned in a log
-// entry. Real session names start with a tenant.
-func abandonedName(session string, index uint64) string {
-	return fmt.Sprintf("\x00%d\x00%s", index, session)
-}
-
-func isAbandonedName(name string) bool { return strings.HasPrefix(name, "\x00") }
-
-// parentOf returns the original session of an abandonedName.
-func parentOf(name string) string {
-	_, session, _ := strings.Cut(name[1:], "\x00")
-	return session
-}
-
-// abandon moves an ended delivery that still has a record to its abandonedName.
-func (m *fsm) abandon(session string, p *qos2Delivery) {
-	g, part := m.groups[p.group], m.parts[p.part]
-	if p.taken || g == nil || part == nil {
-		return
-	}
-	m.unbind(p)
-	o := &qos2Delivery{QoS2ID: p.QoS2ID, group: p.group, part: p.part, offset: p.offset}
-	name := abandonedName(session, m.index)
-	m.packetIDs.of(name).pin(o)
-	m.notifyBound(name, o)
-}
-
-// unbindAbandoned ends an abandoned delivery.
-func (m *fsm) unbindAbandoned(name string, packetID uint16) {
-	l := m.packetIDs[name]
-	m.unbind(l.pins[packetID])
-	delete(l.pins, packetID)
-	if len(l.pins) == 0 {
-		delete(m.packetIDs, name)
-	}
-}
-
 // abandonedDelivery is a shard's state for a delivery whose session ended.
 type abandonedDelivery struct {
 	name     string
@@ -412,7 +369,7 @@ func (s *shard) rejectAbandoned(sh *shareGroup, at kernel.RecordID, o *abandoned
 		return
 	}
 	to := s.sessionHolder(sh, "") // the holder for abandoned records
-	if from, ok := sh.sessionHolders[parentOf(o.name)]; !ok || !sh.group.Pass(from, to, at.Partition, at.Offset) {
+	if from, ok := sh.sessionHolders[fsm.AbandonedSession(o.name)]; !ok || !sh.group.Pass(from, to, at.Partition, at.Offset) {
 		s.reacquire(sh, to, at)
 	}
 	// This fails only if the client has already rejected the record.
@@ -425,7 +382,7 @@ func (s *shard) rejectAbandoned(sh *shareGroup, at kernel.RecordID, o *abandoned
 func (s *shard) endAbandoned(o *abandonedDelivery) {
 	if !o.rejected {
 		o.rejected = true
-		s.qos2Ops = appendPinRun(s.qos2Ops, o.name, 1, appendPinOp(nil, opComplete, o.id))
+		s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, o.name, 1, fsm.AppendQoS2Op(nil, fsm.OpComplete, o.id))
 	}
 }
 
@@ -435,7 +392,7 @@ func (s *shard) endSettledAbandoned(sh *shareGroup, w *window) {
 		return
 	}
 	for _, at := range sortedIDs(sh.abandoned) {
-		if at.Partition == w.part.index && w.Settled(at.Offset) {
+		if at.Partition == w.part.Index && w.Settled(at.Offset) {
 			s.endAbandoned(sh.abandoned[at])
 		}
 	}

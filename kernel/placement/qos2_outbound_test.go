@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -50,7 +51,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 					dead.wait(t, "1 rejected", "2 rejected", "3 rejected")
 				}
 				for range 2 {
-					if !comesTrue(func() bool { return g.fsm.orphans() == 0 }) {
+					if !comesTrue(func() bool { return g.orphans() == 0 }) {
 						t.Fatal("timed out waiting for abandoned deliveries to be rejected")
 					}
 					if len(g.Sessions()) > 0 || len(g.QoS2Deliveries(name)) > 0 {
@@ -87,16 +88,16 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
+	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	for i := range uint64(2) {
 		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
 		s.commit(len(s.log.entries)-1, 1)
 	}
-	s.command(t, appendPinRun([]byte{cmdQoS2}, "s", 1, appendBind(nil, pid(1), 0, id, part, 0)))
-	s.command(t, sessionCommand(cmdForget, "s", 0))
+	s.command(t, fsm.AppendQoS2Run(fsm.QoS2Command(nil), "s", 1, fsm.AppendBind(nil, pid(1), 0, id, part, 0)))
+	s.command(t, fsm.ForgetCommand("s", 0))
 	s.step()
-	w := s.fsm.groups[id].window(0)
-	if w.Settled(0) || s.fsm.orphans() != 1 {
+	w := s.shareGroup(id).window(0)
+	if w.Settled(0) || s.orphans() != 1 {
 		t.Fatal("abandoned delivery was settled before its rejection was committed")
 	}
 	s.onUnlead()
@@ -112,13 +113,20 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 }
 
 // orphans counts the abandoned QoS 2 deliveries that are not yet rejected.
-func (m *fsm) orphans() (n int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for name, l := range m.packetIDs {
-		if isAbandonedName(name) {
-			n += len(l.pins)
+func (g *Group) orphans() (n int) {
+	for _, name := range g.fsm.Sessions() {
+		if fsm.IsAbandonedName(name) {
+			n += len(g.QoS2Deliveries(name))
 		}
 	}
 	return n
+}
+
+// deliveriesOf returns a session's outbound QoS 2 deliveries by packet ID.
+func (g *Group) deliveriesOf(session string) map[uint16]*kernel.QoS2Delivery {
+	byID := make(map[uint16]*kernel.QoS2Delivery)
+	for _, d := range g.QoS2Deliveries(session) {
+		byID[d.PacketID] = &d
+	}
+	return byID
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -67,7 +68,7 @@ func barrier(t testing.TB, g *Group) {
 			s.call(func() {})
 		}
 	}
-	_, err := g.do(soon(t), barrierCommand())
+	_, err := g.do(soon(t), fsm.BarrierCommand())
 	must(t, err)
 }
 
@@ -110,7 +111,7 @@ func TestQoS2Deliveries(t *testing.T) {
 			name := kernel.SessionName("/", "c")
 			restart := func() {
 				if doFlush {
-					_, err := g.do(soon(t), flushCommand())
+					_, err := g.do(soon(t), fsm.FlushCommand())
 					must(t, err)
 				}
 				n.close(g)
@@ -215,14 +216,14 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 func TestBindQoS2AfterDrop(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
+	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newPinner()
 	m := join(t, s.Group, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
-	_, err := s.prop.command(topicCommand(cmdDropTopic, topicN(1), 2))
+	_, err := s.prop.command(fsm.DropTopicCommand(topicN(1), 2))
 	must(t, err)
 	s.index++
 	s.fsm.Apply([]raftgroup.Entry{{Index: s.index, Term: 1, Data: s.log.entries[len(s.log.entries)-1].data}})
@@ -239,7 +240,7 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 func TestAcceptQoS2IsAtomic(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
+	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newPinner()
@@ -267,7 +268,7 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 		t.Fatalf("got section kinds %v and received IDs %v, want a settlement, a command and no IDs", kinds, to.taken)
 	}
 	s.commit(len(s.log.entries)-1, 1)
-	if w := s.fsm.groups[id].window(0); !slices.Equal(to.taken, []uint16{7}) || w.AckFloor() != 1 {
+	if w := s.shareGroup(id).window(0); !slices.Equal(to.taken, []uint16{7}) || w.AckFloor() != 1 {
 		t.Fatalf("got received IDs %v and ack floor %d, want [7] and 1", to.taken, w.AckFloor())
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // SegmentFile is the raw bytes of a segment.
@@ -25,7 +24,7 @@ func (g *Group) Raft() *raftgroup.Group { return g.raft.Load() }
 
 // FullyReplicated reports whether this replica has every segment file. Reads of missing
 // segments return CodeUnavailable.
-func (g *Group) FullyReplicated() bool { return g.fsm.logRef.Load().Complete() }
+func (g *Group) FullyReplicated() bool { return g.fsm.Log().Complete() }
 
 // OpenSegment opens a segment file for sending to a peer. The file is not deleted until
 // it is closed. The error matches fs.ErrNotExist if this replica lacks it.
@@ -34,7 +33,7 @@ func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
 		return g.openCheckpoint()
 	}
 	g.sent.Touch(id, g.clock.mono())
-	r, release, err := g.fsm.logRef.Load().Send(id)
+	r, release, err := g.fsm.Log().Send(id)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -82,25 +81,10 @@ func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
 	names, sv, err := snapshot.Attached(g.keyed, m, payload)
 	if err == nil {
-		g.sent.Keep(sv.Manifest, g.fsm.logRef.Load(), g.clock.mono())
+		g.sent.Keep(sv.Manifest, g.fsm.Log(), g.clock.mono())
 	}
 	return names, err
 }
 
 // Source fetches segment files from other replicas.
 type Source = repair.Source
-
-// segmentStore implements repair.SegmentStore on the state machine.
-type segmentStore struct{ m *fsm }
-
-func (s segmentStore) Log() *log.Log { return s.m.logRef.Load() }
-func (s segmentStore) Repaired()     { s.m.snapshots.Wake() }
-
-func (s segmentStore) Adopt(l *log.Log, id uint64) error {
-	s.m.mu.Lock()
-	defer s.m.mu.Unlock()
-	if s.m.log != l {
-		return nil
-	}
-	return l.Adopt(id)
-}

@@ -48,12 +48,12 @@ func TestLaggingReplica(t *testing.T) {
 	c.start(away)
 	late := c.nodes[away]
 	c.waitApplied(lead, other)
-	waitFor(t, "a checkpoint", func() bool { return late.fsm.logRef.Load().OldestNeededIndex() > 1 && !late.FullyReplicated() })
+	waitFor(t, "a checkpoint", func() bool { return late.fsm.Log().OldestNeededIndex() > 1 && !late.FullyReplicated() })
 	p, err := late.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
-	missing := late.fsm.logRef.Load().Missing()
+	missing := late.fsm.Log().Missing()
 	if _, _, err := late.OpenSegment(missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("OpenSegment of a missing segment = %v, want ErrNotExist", err)
 	}
@@ -163,10 +163,10 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
 	var had [3]uint64 // segments already fetched because of lag
 	for i, n := range c.nodes {
-		waitFor(t, "segments", func() bool { return len(n.fsm.logRef.Load().Segments()) >= 3 && n.FullyReplicated() })
+		waitFor(t, "segments", func() bool { return len(n.fsm.Log().Segments()) >= 3 && n.FullyReplicated() })
 		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
-	segments := g.fsm.logRef.Load().Segments()
+	segments := g.fsm.Log().Segments()
 	c.corrupt(lead, segments[0].ID)
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -242,7 +242,7 @@ func goneSegments(t *testing.T) bool {
 	c.start(away)
 	late := c.nodes[away]
 	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
-	missing := late.fsm.logRef.Load().Missing()
+	missing := late.fsm.Log().Missing()
 
 	g = c.nodes[lead]
 	s := newSink()

@@ -458,7 +458,7 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 	m.Credit(int(count))
 	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick retries the read
 		g.tick()
-		g.fsm.share(id).topic.shard.call(func() {})
+		g.shareGroup(id).topic.shard.call(func() {})
 	}
 	s.until(t, func() bool { return uint64(len(s.list))+g.cfg.Discards.Count(kernel.DiscardCorrupt) >= count })
 	lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -26,8 +27,8 @@ type trimState struct {
 	asked       int64  // start that has been proposed
 	askedAt     uint64 // shard tick of that proposal
 	queued      bool   // queued for the next sweep
-	prioritized int64  // partition.prioritized as of the shard
-	expiring    int64  // partition.expiring as of the shard
+	prioritized int64  // fsm.Partition.Prioritized as of the last event
+	expiring    int64  // Offset of the last fsm.EventExtended
 }
 
 // floorMoved notes that more of a partition may be deleted.
@@ -38,7 +39,7 @@ func (s *shard) floorMoved(p *partition) {
 	}
 	if c.retention.Delete && len(p.topic.state.shares) <= trimShares {
 		start := s.deletable(p)
-		if start-c.asked >= trimRecords || p.log.Bytes() >= trimBytes {
+		if start-c.asked >= trimRecords || p.Log.Bytes() >= trimBytes {
 			s.trim(p, start)
 			return
 		}
@@ -79,7 +80,7 @@ func (s *shard) sweep() {
 		if len(p.topic.state.parts) > 0 { // else it was dropped, with the groups that held it back
 			s.trim(p, s.deletable(p))
 		}
-		if p.trim.queued = p.trim.asked > p.log.Start() && len(p.topic.state.parts) > 0; p.trim.queued {
+		if p.trim.queued = p.trim.asked > p.Log.Start() && len(p.topic.state.parts) > 0; p.trim.queued {
 			kept = append(kept, p)
 		}
 	}
@@ -92,7 +93,7 @@ func (s *shard) sweep() {
 	for _, t := range s.topics {
 		for _, p := range t.state.parts {
 			r := &p.trim.retention
-			if p.log.Start() == p.log.End() {
+			if p.Log.Start() == p.Log.End() {
 				continue
 			}
 			count := usage != nil && r.Evictable
@@ -112,12 +113,12 @@ func (s *shard) sweep() {
 // deletable returns the offset below which retention allows deletion.
 func (s *shard) deletable(p *partition) int64 {
 	r := p.trim.retention
-	start, end := p.log.Start(), p.log.End()
+	start, end := p.Log.Start(), p.Log.End()
 	old := start
 	if r.Age > 0 {
-		old = min(p.age.before(s.clock.wall()-r.Age.Milliseconds()), end)
+		old = min(p.Age.Before(s.clock.wall()-r.Age.Milliseconds()), end)
 	}
-	bounded := r.Bytes > 0 && p.log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
+	bounded := r.Bytes > 0 && p.Log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
 	if !r.Delete && old <= start && !bounded {
 		return start // the usual case of the tick
 	}
@@ -136,7 +137,7 @@ func (s *shard) deletable(p *partition) int64 {
 func (s *shard) floors(p *partition) (used, owned int64) {
 	used, owned = math.MaxInt64, math.MaxInt64
 	for _, sh := range p.topic.state.shares {
-		w := sh.window(p.index)
+		w := sh.window(p.Index)
 		if w == nil {
 			continue
 		}
@@ -154,7 +155,7 @@ func (s *shard) floors(p *partition) (used, owned int64) {
 // trim proposes that a partition starts at start.
 func (s *shard) trim(p *partition, start int64) {
 	c := &p.trim
-	if start <= p.log.Start() || start <= c.asked && s.ticks-c.askedAt < trimRetryTicks {
+	if start <= p.Log.Start() || start <= c.asked && s.ticks-c.askedAt < trimRetryTicks {
 		return
 	}
 	c.asked, c.askedAt = start, s.ticks
@@ -165,7 +166,7 @@ func (s *shard) trim(p *partition, start int64) {
 // trimmed marks trimmed records as settled.
 func (s *shard) trimmed(p *partition, start int64) {
 	for _, sh := range p.topic.state.shares {
-		if w := sh.window(p.index); w != nil && w.AckFloor() < start {
+		if w := sh.window(p.Index); w != nil && w.AckFloor() < start {
 			if !sh.limits.Stream {
 				s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
 			}
@@ -240,7 +241,7 @@ type budgetUsage struct {
 
 // add counts the records of p in [from, to).
 func (u *budgetUsage) add(p *partition, from, to int64) {
-	for id, bytes := range p.log.SegmentBytes(from, to) {
+	for id, bytes := range p.Log.SegmentBytes(from, to) {
 		u.segments[id] += bytes
 	}
 }
@@ -248,18 +249,18 @@ func (u *budgetUsage) add(p *partition, from, to int64) {
 // keepWithin returns the lowest start offset that satisfies the partition's size limit
 // and the node's budget.
 func (s *shard) keepWithin(p *partition, owned int64) int64 {
-	start := p.log.Start()
+	start := p.Log.Start()
 	if cut := s.budget.cut.Load(); cut != nil && p.trim.retention.Evictable {
-		start = max(start, p.log.EndIn(*cut))
+		start = max(start, p.Log.EndIn(*cut))
 	}
 	keep := p.trim.retention.Bytes
-	if keep <= 0 || p.log.Bytes() <= keep {
+	if keep <= 0 || p.Log.Bytes() <= keep {
 		return start
 	}
-	if owned < p.log.End() { // unsettled records do not count
-		keep += p.log.BytesFrom(owned)
+	if owned < p.Log.End() { // unsettled records do not count
+		keep += p.Log.BytesFrom(owned)
 	}
-	if at, err := p.log.SizeOffset(keep); err == nil { // unreadable records are deleted by age instead
+	if at, err := p.Log.SizeOffset(keep); err == nil { // unreadable records are deleted by age instead
 		start = max(start, at)
 	}
 	return start
@@ -298,7 +299,7 @@ func (p *proposer) changed(id kernel.TopicID) {
 func (g *Group) changed(flights []*proposal) {
 	for _, f := range flights {
 		for _, id := range f.changes {
-			t := g.fsm.topic(id)
+			t := g.topic(id)
 			if t == nil || !t.shard.ask(func() { t.shard.changed(id) }) {
 				g.prop.changed(id)
 			}
@@ -313,13 +314,13 @@ func (s *shard) changed(id kernel.TopicID) {
 }
 
 // move proposes window seeks made in term and returns the result channel.
-func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-chan commandResult, error) {
+func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
 	if p.stopped || p.term == 0 || p.term != term {
 		p.mu.Unlock()
 		return nil, errNotLeading
 	}
-	barrier := barrierCommand()
+	barrier := fsm.BarrierCommand()
 	d := p.entryFor(len(section) + len(barrier))
 	d.settles = append(d.settles, section...)
 	d.size += len(section)
@@ -327,14 +328,14 @@ func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-ch
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.sendDue()
+		p.SendDue()
 	}
 	return ch, nil
 }
 
 // unlessChanging proposes a shard's command, or returns errChanging while changes of the
 // topic are in flight.
-func (p *proposer) unlessChanging(term uint64, body []byte, topic kernel.TopicID) (<-chan commandResult, error) {
+func (p *proposer) unlessChanging(term uint64, body []byte, topic kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
 	changing := p.changes[topic] > 0
 	p.mu.Unlock()
@@ -361,11 +362,11 @@ func (p *proposer) trim(term uint64, cuts []trimRequest) (left []trimRequest) {
 	d := p.entryFor(len(cuts) * entry.TrimSectionSize)
 	before := len(d.trims)
 	for _, c := range cuts {
-		if p.changes[c.part.topic.id] > 0 {
+		if p.changes[c.part.topic.ID] > 0 {
 			left = append(left, c)
 			continue
 		}
-		d.trims = entry.AppendTrimSection(d.trims, c.part.id, c.start)
+		d.trims = entry.AppendTrimSection(d.trims, c.part.ID, c.start)
 	}
 	d.size += len(d.trims) - before
 	p.leave(d)
@@ -382,14 +383,14 @@ func (p *proposer) retry(f *proposal) {
 	f.changes = f.changes[:0]
 }
 
-// belowEnd reports whether the group may start before the log end.
-func (s *GroupSpec) belowEnd() bool {
+// belowEnd reports whether a new group may start before the log end.
+func belowEnd(s *GroupSpec) bool {
 	return s.FromStart && s.Start.Kind == 0 || s.Start.Kind != 0 && s.Start.Kind != kernel.AtEnd
 }
 
-// changing lists the topics that a new group changes.
-func (s *GroupSpec) changing() []kernel.TopicID {
-	if !s.belowEnd() {
+// changedTopics lists the topics that a new group changes.
+func changedTopics(s *GroupSpec) []kernel.TopicID {
+	if !belowEnd(s) {
 		return nil // any trim is below its start
 	}
 	return []kernel.TopicID{s.Topic}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -18,31 +20,35 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
+// applyAt applies an entry from another node that was proposed at ms. Its section is a
+// command, or else one record for partition 1.
+func applyAt(g *Group, ms int64, command []byte) {
+	data := entry.Header{Time: ms}.Append(nil)
+	if command != nil {
+		data = entry.AppendCommandSection(data, command)
+	} else {
+		var b record.Builder
+		b.Append(numbered(1))
+		data = entry.AppendBatchSection(data, []PartitionID{1}, b.Bytes())
+	}
+	g.fsm.Apply([]raftgroup.Entry{{Index: g.fsm.Index() + 1, Term: 1, Data: data}})
+}
+
 // TestRetentionKeepsNewRecords races the retention check against an append to a
 // partition that was idle for longer than its retention. The new record must never be
 // deletable.
 func TestRetentionKeepsNewRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
-	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
-	m, s := g.fsm, g.shards[0]
-	m.log = log.NewVolatile()
-	var b record.Builder
-	b.Append(numbered(1))
-	m.entry.Data = b.Bytes()
-	m.entry.Index = 1
-	at := entry.Section{Kind: entry.SectionBatch, Body: m.entry.Data}
 	for i := range 3000 {
-		lp, err := m.log.Create(uint64(i), 0)
-		must(t, err)
-		p := &partition{id: PartitionID(i), topic: &topic{shard: s}, log: lp, retention: kernel.Retention{Age: time.Hour}}
-		p.trim.retention = p.retention
-		m.time = 1
-		m.link(p, 0, &at)
-		m.time = wall
+		g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
+		g.fsm.SetLog(log.NewVolatile())
+		applyAt(g, 1, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{Retention: kernel.Retention{Age: time.Hour}}}, 1))
+		applyAt(g, 1, nil)
+		s, p := g.shards[0], g.partition(1)
 		var wg sync.WaitGroup
-		wg.Go(func() { m.link(p, 1, &at) })
+		wg.Go(func() { applyAt(g, wall, nil) })
 		for ended := false; !ended; {
-			ended = lp.End() == 2
+			ended = p.Log.End() == 2
 			if start := s.deletable(p); start > 1 {
 				t.Fatalf("round %d: a record just appended may be deleted", i)
 			}
@@ -56,16 +62,11 @@ func TestRetentionKeepsNewRecords(t *testing.T) {
 func TestRetentionAgeStartsWhenSet(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
-	m, s := g.fsm, g.shards[0]
-	m.log, m.time = log.NewVolatile(), wall-1000
-	must(t, m.applyCommand(createPartitionsCommand(topicN(1), []PartitionSpec{{}}, 1)))
-	p := m.parts[1]
-	var b record.Builder
-	b.Append(numbered(1))
-	m.entry.Data = b.Bytes()
-	m.link(p, 0, &entry.Section{Kind: entry.SectionBatch, Body: m.entry.Data})
-	must(t, m.applyCommand(setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 2)))
-	m.post()
+	g.fsm.SetLog(log.NewVolatile())
+	applyAt(g, wall-1000, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{}}, 1))
+	applyAt(g, wall-1000, nil)
+	applyAt(g, wall-1000, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 2))
+	s, p := g.shards[0], g.partition(1)
 	s.step()
 	s.clock.now = func() time.Time { return time.UnixMilli(wall - 1) }
 	if start := s.deletable(p); start != 0 {
@@ -82,10 +83,10 @@ func TestRetentionAgeStartsWhenSet(t *testing.T) {
 func TestTrimRetriedAfterFailover(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
-	g.command(t, setRetentionCommand(topicN(1), kernel.RetainUsed, 1))
+	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.RetainUsed, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
+	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
 	trims := func() int {
 		g.tick()
 		g.step()
@@ -105,19 +106,26 @@ func TestTrimRetriedAfterFailover(t *testing.T) {
 	}
 }
 
+// installEmpty replaces the state with the checkpoint of an empty group.
+func (s *stepped) installEmpty(t *testing.T) {
+	t.Helper()
+	s.fsm.Clear()
+	s.fsm.SetLog(newVolatileLog())
+	must(t, s.fsm.Load(&snapshot.State{Tables: newStepped(t).fsm.Snapshot().AppendTo(nil)}))
+}
+
 // TestHandlesAfterCheckpointInstall checks that existing consumers and partition handles
 // get CodeUnavailable, not CodeDropped, when a checkpoint replaces the state.
 func TestHandlesAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
-	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
-	_, err = g.shards[0].join(g.fsm.groups[1], kernel.ConsumerOptions{}, s)
+	_, err = g.shards[0].join(g.shareGroup(1), kernel.ConsumerOptions{}, s)
 	must(t, err)
-	g.fsm.clear()
-	g.fsm.post()
+	g.installEmpty(t)
 	g.step()
 	code(t, s.ended, kernel.CodeUnavailable)
 	_, err = p.Read(0, 1, nil)
@@ -129,8 +137,8 @@ func TestHandlesAfterCheckpointInstall(t *testing.T) {
 func TestTrimAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
-	g.command(t, setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
-	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
+	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.onUnlead()
@@ -138,9 +146,7 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 	g.step()
 	g.onUnlead()
 	g.step()
-	g.fsm.clear()
-	g.fsm.log = newVolatileLog()
-	g.fsm.nextPartition, g.fsm.nextGroup = 1, 1
+	g.installEmpty(t)
 	before := len(g.log.entries)
 	for i := range before { // rebuild the same state
 		g.commit(i, 1)
@@ -199,7 +205,7 @@ func TestRetentionBytes(t *testing.T) {
 	free, err := g.CreatePartitions(soon(t), topicN(2), []PartitionSpec{{Retention: keep}}, 1)
 	must(t, err)
 	publishWide(t, g, g.Targets(parts[0], free[0]), 500)
-	p, q := g.fsm.partition(parts[0]).log, g.fsm.partition(free[0]).log
+	p, q := g.partition(parts[0]).Log, g.partition(free[0]).Log
 	eventually(t, g, "a trim of the topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes })
 	if p.Start() != 0 {
 		t.Fatalf("start offset with unsettled records = %d, want 0", p.Start())
@@ -215,7 +221,7 @@ func TestRetentionBytes(t *testing.T) {
 	n.close(g)
 	g = n.open()
 	defer n.close(g)
-	if got := g.fsm.partition(parts[0]).retention; got != keep {
+	if got := g.Topics()[0].Partitions[0].Retention; got != keep {
 		t.Errorf("retention changed to %+v after restart", got)
 	}
 	consume(t, g, id, 200)
@@ -244,7 +250,7 @@ func TestRetentionBudget(t *testing.T) {
 		publishWide(t, g, g.Targets(third...), 600)
 		consume(t, g, old, 600)
 		consume(t, g, young, 600)
-		a, b := g.fsm.partition(second[0]).log, g.fsm.partition(third[0]).log
+		a, b := g.partition(second[0]).Log, g.partition(third[0]).Log
 		size := func() (bytes int64) {
 			names, err := fs.List(dir + "/p1/segments")
 			must(t, err)
@@ -271,7 +277,7 @@ func TestRetentionBudget(t *testing.T) {
 		if b.BytesFrom(b.Start()) < n.limits.RetentionBudget/2 {
 			t.Errorf("start offsets = %d and %d, want at least half the budget retained", a.Start(), b.Start())
 		}
-		if s := g.fsm.partition(first[0]).log.Start(); s != 0 {
+		if s := g.partition(first[0]).Log.Start(); s != 0 {
 			t.Errorf("start offset with unsettled records = %d, want 0", s)
 		}
 		n.close(g)
@@ -297,7 +303,7 @@ func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 	g = n.open()
 	defer n.close(g)
 	consume(t, g, id, 600)
-	history := g.fsm.partition(parts[0]).log
+	history := g.partition(parts[0]).Log
 	eventually(t, g, "eviction of the default history", func() bool { return history.Start() >= 250 })
 	for range 3 {
 		g.tick()
@@ -307,7 +313,7 @@ func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 		t.Errorf("default history has %d bytes, want at least %d", got, want)
 	}
 	for id, r := range kept {
-		if start := g.fsm.partition(id).log.Start(); start != 0 {
+		if start := g.partition(id).Log.Start(); start != 0 {
 			t.Errorf("partition with retention %+v starts at %d, want 0", r, start)
 		}
 	}
@@ -324,11 +330,11 @@ type changing struct {
 func newChanging(t *testing.T, owner bool) *changing {
 	g := &changing{stepped: newStepped(t), t: t}
 	id := g.topic(t, 1)[0]
-	g.command(t, setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
+	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
 	must(t, g.Append(g.Targets(id), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
-	g.part, g.applied = g.fsm.parts[id], len(g.log.entries)
+	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
+	g.part, g.applied = g.partition(id), len(g.log.entries)
 	g.now = g.now.Add(time.Minute)
 	return g
 }
@@ -374,19 +380,19 @@ func changesOfTopics() map[string]struct {
 		"made": {true, func(g *changing) {
 			body, err := g.createCommand(spec, 1)
 			must(g.t, err)
-			g.change(body, spec.changing()...)
+			g.change(body, changedTopics(&spec)...)
 		}},
 		"created at an offset": {true, func(g *changing) {
 			body, err := g.createCommand(at, 1)
 			must(g.t, err)
-			g.change(body, at.changing()...)
+			g.change(body, changedTopics(&at)...)
 		}},
-		"becomes owner": {false, func(g *changing) { g.change(setOwnerCommand(1, true), topicN(1)) }},
+		"becomes owner": {false, func(g *changing) { g.change(fsm.SetOwnerCommand(1, true), topicN(1)) }},
 		"moved": {true, func(g *changing) {
-			_, _, err := g.shards[0].rewind(g.fsm.groups[1], map[int32]int64{0: 0})
+			_, _, err := g.shards[0].rewind(g.shareGroup(1), map[int32]int64{0: 0})
 			must(g.t, err)
 		}},
-		"retention extended": {true, func(g *changing) { g.change(setRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
+		"retention extended": {true, func(g *changing) { g.change(fsm.SetRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
 	}
 }
 
@@ -401,16 +407,16 @@ func TestTrimAfterChange(t *testing.T) {
 				g.sweep() // the change is not applied yet
 			}
 			g.all()
-			if start := g.part.log.Start(); start != 0 {
+			if start := g.part.Log.Start(); start != 0 {
 				t.Fatalf("start offset with a protected record = %d, want 0", start)
 			}
-			g.change(topicCommand(cmdDropTopic, topicN(2), 1)) // unrelated command
-			g.change(setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
-			for id := range g.fsm.groups {
-				g.change(dropGroupCommand(id, 1))
+			g.change(fsm.DropTopicCommand(topicN(2), 1)) // unrelated command
+			g.change(fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
+			for _, info := range g.Groups() {
+				g.change(fsm.DropGroupCommand(info.ID, 1))
 			}
 			g.all()
-			if start := g.part.log.Start(); start != 1 {
+			if start := g.part.Log.Start(); start != 1 {
 				t.Fatalf("start offset after removing the protection = %d, want 1", start)
 			}
 		})
@@ -426,12 +432,12 @@ func TestChangeAfterTrim(t *testing.T) {
 			g.sweep()
 			way.make(g)
 			g.all()
-			if start := g.part.log.Start(); start != 1 {
+			if start := g.part.Log.Start(); start != 1 {
 				t.Fatalf("the partition starts at %d, want 1", start)
 			}
-			for id, sh := range g.fsm.groups {
-				if w := sh.windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
-					t.Errorf("group %d: ack floor = %d, want 1 and nothing unsettled", id, w.AckFloor())
+			for _, info := range g.Groups() {
+				if w := g.shareGroup(info.ID).windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
+					t.Errorf("group %d: ack floor = %d, want 1 and nothing unsettled", info.ID, w.AckFloor())
 				}
 			}
 		})
@@ -450,7 +456,7 @@ func TestChangesInOneStep(t *testing.T) {
 	for g.out.step() {
 	}
 	g.all()
-	if start := g.part.log.Start(); start != 0 {
+	if start := g.part.Log.Start(); start != 0 {
 		t.Errorf("start offset with a protected record = %d, want 0", start)
 	}
 }
@@ -459,7 +465,7 @@ func TestChangesInOneStep(t *testing.T) {
 // as empty.
 func TestMarkIfEmptyDuringRewind(t *testing.T) {
 	g := newChanging(t, true)
-	s, sh := g.shards[0], g.fsm.groups[1]
+	s, sh := g.shards[0], g.shareGroup(1)
 	_, _, err := s.rewind(sh, map[int32]int64{0: 0})
 	must(t, err)
 	_, err = s.markIfEmpty(sh, 2)
@@ -467,8 +473,8 @@ func TestMarkIfEmptyDuringRewind(t *testing.T) {
 		t.Fatalf("markIfEmpty during rewind = %v, want %v", err, errChanging)
 	}
 	g.all()
-	if _, err = s.markIfEmpty(sh, 2); err != errNotEmpty {
-		t.Errorf("markIfEmpty after rewind = %v, want %v", err, errNotEmpty)
+	if _, err = s.markIfEmpty(sh, 2); err != fsm.ErrNotEmpty {
+		t.Errorf("markIfEmpty after rewind = %v, want %v", err, fsm.ErrNotEmpty)
 	}
 }
 
@@ -490,7 +496,7 @@ func TestUnappliedTrimIsRecomputed(t *testing.T) {
 		g.sweep()
 	}
 	g.all()
-	if start := g.part.log.Start(); start != 1 {
+	if start := g.part.Log.Start(); start != 1 {
 		t.Errorf("the partition starts at %d, want 1", start)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
@@ -13,11 +14,11 @@ import (
 // ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
 // deliveries are ignored. Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
 func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) error {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
-		return noGroup(id)
+		return fsm.GroupNotFound(id)
 	}
-	offsets, err := g.fsm.positions(sh.topic, to)
+	offsets, err := g.positions(sh.topic, to)
 	if err != nil {
 		return err
 	}
@@ -27,9 +28,9 @@ func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) erro
 // RewindPartitions is Rewind for the given partitions only. Offsets are clamped to the
 // bounds of the log.
 func (g *Group) RewindPartitions(ctx context.Context, id GroupID, offsets map[int32]int64) error {
-	sh := g.fsm.share(id)
+	sh := g.shareGroup(id)
 	if sh == nil {
-		return noGroup(id)
+		return fsm.GroupNotFound(id)
 	}
 	return g.seek(ctx, sh, offsets)
 }
@@ -37,7 +38,7 @@ func (g *Group) RewindPartitions(ctx context.Context, id GroupID, offsets map[in
 func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int64) error {
 	s := sh.topic.shard
 	var want []uint64
-	var moved <-chan commandResult
+	var moved <-chan fsm.CommandResult
 	err := error(errStopped)
 	s.call(func() { want, moved, err = s.rewind(sh, offsets) })
 	if err != nil {
@@ -51,7 +52,7 @@ func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int6
 		err = nil
 		for i, w := range sh.windows {
 			if i < len(want) && w.seeks < want[i] {
-				err = kernel.Errorf(kernel.CodeUnavailable, "group", sh.spec.Address.Group, "the group was rewound concurrently; try again")
+				err = kernel.Errorf(kernel.CodeUnavailable, "group", sh.Address().Group, "the group was rewound concurrently; try again")
 			}
 		}
 	})
@@ -59,26 +60,24 @@ func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int6
 }
 
 // positions resolves a position to an offset per partition.
-func (m *fsm) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
-	m.table.mu.RLock()
-	parts := append([]*partition(nil), t.parts...)
-	m.table.mu.RUnlock()
+func (g *Group) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
+	parts := g.fsm.PartitionsOf(&t.Topic)
 	out := make(map[int32]int64, len(parts))
 	for _, p := range parts {
-		at, err := (&Partition{p}).Offset(to)
+		at, err := (&Partition{partitionOf(p)}).Offset(to)
 		if err != nil {
 			return nil, err
 		}
-		out[p.index] = at
+		out[p.Index] = at
 	}
 	return out, nil
 }
 
 // rewind proposes seeks after all pending settlements and returns each window's expected
 // seek count.
-func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved <-chan commandResult, err error) {
+func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved <-chan fsm.CommandResult, err error) {
 	if sh.gone {
-		return nil, nil, noGroup(sh.id)
+		return nil, nil, fsm.GroupNotFound(sh.ID)
 	}
 	if s.term == 0 {
 		return nil, nil, errNotLeading
@@ -89,24 +88,24 @@ func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved
 	s.collect()
 	var section []byte
 	for _, w := range sh.windows {
-		at, ok := to[w.part.index]
+		at, ok := to[w.part.Index]
 		if !ok {
 			want = append(want, 0)
 			continue
 		}
 		want = append(want, w.seeks+1)
 		at = min(at, w.known)
-		st, err := w.SeekTo(max(at, w.part.log.Start(), w.part.trim.asked)) // a proposed trim applies first
+		st, err := w.SeekTo(max(at, w.part.Log.Start(), w.part.trim.asked)) // a proposed trim applies first
 		if err != nil {
 			return nil, nil, errNotLeading
 		}
 		s.encoded = st.AppendTo(s.encoded[:0])
-		section = entry.AppendSettlementSection(section, sh.id, w.part.id, s.encoded)
+		section = entry.AppendSettlementSection(section, sh.ID, w.part.ID, s.encoded)
 	}
 	if section == nil {
-		return nil, nil, kernel.Errorf(kernel.CodeNotFound, "group", sh.spec.Address.Group, "the group has none of these partitions")
+		return nil, nil, kernel.Errorf(kernel.CodeNotFound, "group", sh.Address().Group, "the group has none of these partitions")
 	}
-	moved, err = s.prop.move(s.term, section, sh.topic.id)
+	moved, err = s.prop.move(s.term, section, sh.topic.ID)
 	return want, moved, err
 }
 
@@ -123,7 +122,7 @@ type staleDeliveries map[kernel.RecordID]uint32
 // markStale records all unacked deliveries before a rewind, so that a late ack cannot
 // settle a redelivery of the same offset.
 func (sh *shareGroup) markStale(w *window) {
-	at := kernel.RecordID{Partition: w.part.index}
+	at := kernel.RecordID{Partition: w.part.Index}
 	var held []int64
 	for id := range sh.consumers {
 		if held = w.HeldBy(held[:0], id); len(held) == 0 {

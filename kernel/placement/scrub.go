@@ -34,16 +34,16 @@ type scrubber struct {
 }
 
 func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
-	s := &scrubber{part: g.fsm.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
+	s := &scrubber{part: g.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
 	s.log = func() *log.Log { // installing a checkpoint replaces the log
-		g.fsm.mu.Lock()
-		defer g.fsm.mu.Unlock()
-		return g.fsm.log
+		g.fsm.Lock()
+		defer g.fsm.Unlock()
+		return g.fsm.Log()
 	}
 	s.repair = g.fetcher.RepairSegment
 	s.tell = func(p *partition, bad CorruptRange) {
 		if g.cfg.OnCorruption != nil {
-			g.cfg.OnCorruption(p.topic.id, p.index, bad)
+			g.cfg.OnCorruption(p.topic.ID, p.Index, bad)
 		}
 	}
 	return s

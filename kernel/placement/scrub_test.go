@@ -49,13 +49,13 @@ func TestScrubFindsCorruption(t *testing.T) {
 	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubCorrupt.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
 		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least 20 KiB at 1 KiB/s", s.found, m.ScrubCorrupt.Load(), read, s.slept)
 	}
-	id := s.g.fsm.log.Segments()[1].ID
+	id := s.g.fsm.Log().Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))
 	must(t, err)
 	_, err = f.WriteAt([]byte{0xff, 0xff}, 300)
 	must(t, errors.Join(err, f.Close()))
 	must(t, scrub.pass())
-	held := s.g.fsm.log.Extents(id)[0]
+	held := s.g.fsm.Log().Extents(id)[0]
 	if len(s.found) != 1 || m.ScrubCorrupt.Load() != 1 || m.ScrubPasses.Load() != 2 {
 		t.Fatalf("got reports %v and %d corrupt segments, want one of each after 2 passes", s.found, m.ScrubCorrupt.Load())
 	}
@@ -76,7 +76,7 @@ func TestScrubRetriesReads(t *testing.T) {
 		t.Errorf("reports after transient errors = %v, want none", s.found)
 	}
 	s.fs.Clear()
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: log.SegmentName(s.g.fsm.log.Segments()[0].ID), Err: errors.New("injected read error")})
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: log.SegmentName(s.g.fsm.Log().Segments()[0].ID), Err: errors.New("injected read error")})
 	must(t, scrub.pass())
 	if len(s.found) == 0 || s.found[0].Permanent {
 		t.Errorf("reports after repeated errors = %v, want a non-permanent one", s.found)

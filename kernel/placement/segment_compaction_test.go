@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -53,7 +54,7 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 		a.wait(t, int(count+10+count/10+1))
 		waitForFlushes(t, g)
 	}
-	lp := g.fsm.partition(stay[0]).log
+	lp := g.partition(stay[0]).Log
 	cursor := lp.Cursor() // positioned in a segment that compaction replaces
 	v, err := cursor.Next()
 	if err != nil || v == nil {
@@ -96,7 +97,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	fillSegments(t, g, g.Targets(parts...), 2)
 	n.close(g)
 	g = n.open()
-	list := g.fsm.log.Segments()
+	list := g.fsm.Log().Segments()
 	f, err := fs.OpenFile("data/p1/segments/" + log.SegmentName(list[0].ID))
 	must(t, err)
 	var b [1]byte
@@ -107,7 +108,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	must(t, err)
 	must(t, f.Close())
 	for ctx := soon(t); ; {
-		ch, err := g.prop.command(mergeCommand([]uint64{list[0].ID, list[1].ID}))
+		ch, err := g.prop.command(fsm.MergeCommand([]uint64{list[0].ID, list[1].ID}))
 		must(t, err) // retried, because compaction is a no-op during a flush
 		<-ch
 		if g.snapshots.Excluded() > 0 {
@@ -115,7 +116,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 		}
 		must(t, g.Put(ctx, nil))
 	}
-	if after := g.fsm.log.Segments(); fmt.Sprint(after[:2]) != fmt.Sprint(list[:2]) || g.Metrics().Merges.Load() != 0 {
+	if after := g.fsm.Log().Segments(); fmt.Sprint(after[:2]) != fmt.Sprint(list[:2]) || g.Metrics().Merges.Load() != 0 {
 		t.Fatalf("segments = %v, want %v and no compaction", after, list)
 	}
 	p, err := g.Partition(parts[0])

@@ -35,8 +35,8 @@ func before(a, b int32) bool { return a-b < 0 }
 // updateOrder adds a session's private group to the session's order while it has a consumer
 // that receives records, and removes it otherwise.
 func (s *shard) updateOrder(sh *shareGroup) {
-	addr := sh.spec.Address
-	if !sh.topic.ordered || !addr.IsSession() {
+	addr := sh.Address()
+	if !sh.topic.Ordered || !addr.IsSession() {
 		return
 	}
 	consumers := 0

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"math/rand"
 	"slices"
 	"testing"
@@ -80,10 +79,10 @@ func (r *recording) look(h *history) {
 		return
 	}
 	r.err = errors.Join(r.err, err)
-	if h.g.fsm.index < r.entries[len(r.entries)-1].Index {
+	if h.g.fsm.Index() < r.entries[len(r.entries)-1].Index {
 		d.keys = 0 // KV state may be ahead of the FSM after a restart
 	}
-	r.digests[h.g.fsm.index] = d
+	r.digests[h.g.fsm.Index()] = d
 }
 
 func digestOf(g *Group) (d digest, err error) {
@@ -91,10 +90,10 @@ func digestOf(g *Group) (d digest, err error) {
 	for _, s := range g.shards {
 		all = append(all, s.durable())
 	}
-	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.appendTo(nil)), xxhash.Sum64(snapshot.AppendWindows(nil, all)), g.keyed.Sum()
+	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.Snapshot().AppendTo(nil)), xxhash.Sum64(snapshot.AppendWindows(nil, all)), g.keyed.Sum()
 	sum := xxhash.New()
-	for _, id := range slices.Sorted(maps.Keys(g.fsm.parts)) {
-		p := g.fsm.parts[id].log
+	for _, id := range g.partitionIDs() {
+		p := g.partition(id).Log
 		_, _ = fmt.Fprintln(sum, id, p.Start(), p.End())
 		for at, end := p.Start(), p.End(); at < end; {
 			b, err := p.Read(at, 1, nil)
@@ -180,7 +179,7 @@ func (s *shadow) apply(n int) {
 	}
 	s.next += len(list)
 	s.g.fsm.Apply(slices.Clone(list))
-	s.ahead = max(s.ahead, s.g.fsm.index)
+	s.ahead = max(s.ahead, s.g.fsm.Index())
 }
 
 // quiet lets the shards and KV state catch up with the FSM.
@@ -225,18 +224,18 @@ func (s *shadow) act() {
 
 // check compares the state with the recorded digest at this index, if there is one.
 func (s *shadow) check() {
-	want, ok := s.record.digests[s.g.fsm.index]
+	want, ok := s.record.digests[s.g.fsm.Index()]
 	if !ok || !s.g.FullyReplicated() {
 		return
 	}
 	s.quiet()
 	got, err := digestOf(s.g)
 	must(s.t, err)
-	if want.keys == 0 || s.g.fsm.index < s.ahead {
+	if want.keys == 0 || s.g.fsm.Index() < s.ahead {
 		want.keys, got.keys = 0, 0
 	}
 	if got != want {
-		s.t.Fatalf("index %d with %d shards: digest = %x, want %x", s.g.fsm.index, s.shards, got, want)
+		s.t.Fatalf("index %d with %d shards: digest = %x, want %x", s.g.fsm.Index(), s.shards, got, want)
 	}
 }
 
@@ -244,14 +243,14 @@ func (s *shadow) restart() {
 	if s.g.sent.Any() {
 		return // a restart could delete segments the other replica still needs
 	}
-	must(s.t, errors.Join(s.g.fsm.log.Close(), s.wal.Close()))
+	must(s.t, errors.Join(s.g.fsm.Log().Close(), s.wal.Close()))
 	s.open()
 }
 
 // restore installs the peer's newest checkpoint if it is ahead of this replica.
 func (s *shadow) restore() {
 	list := s.peer.store.List()
-	if len(list) == 0 || list[0].Index <= s.g.fsm.index {
+	if len(list) == 0 || list[0].Index <= s.g.fsm.Index() {
 		return
 	}
 	meta, r, err := s.peer.store.Export(list[0].ID())
@@ -345,7 +344,7 @@ func (s *shadow) finish() {
 
 // segments lists the segments with live records.
 func (s *shadow) segments() (list []string) {
-	for _, st := range s.g.fsm.log.Segments() {
+	for _, st := range s.g.fsm.Log().Segments() {
 		if st.Runs > 0 {
 			list = append(list, fmt.Sprintf("%x %d %x", st.ID, st.Size, st.Checksum))
 		}
@@ -396,7 +395,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		full += a.full + b.full
 		sent, pulls, digests, merges = sent+b.sent, pulls+b.pulls, digests+len(h.record.digests), merges+b.g.metrics.Merges.Load()
 		for _, s := range []*shadow{a, b} {
-			must(t, errors.Join(s.g.fsm.log.Close(), s.wal.Close()))
+			must(t, errors.Join(s.g.fsm.Log().Close(), s.wal.Close()))
 		}
 	}
 	t.Logf("%d checkpoints sent, %d fetches, %d digests, %d compactions, %d flushes on a full disk", sent, pulls, digests, merges, full)

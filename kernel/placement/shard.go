@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -26,7 +27,7 @@ const (
 // events; the rest exists only on the leader. One goroutine steps it and calls all
 // receivers.
 type shard struct {
-	isFenced func(session string, epoch uint64) bool // see fsm.isFenced
+	isFenced func(session string, epoch uint64) bool // see fsm.Machine.IsFenced
 
 	index   int
 	clock   clock
@@ -164,7 +165,7 @@ func (s *shard) enlist(m *Consumer) { s.box.add(nil, m) }
 
 // ask posts a function to be run by the shard; false if it has ended.
 func (s *shard) ask(fn func()) bool {
-	return s.box.add([]event{{kind: evCall, call: fn}}, nil)
+	return s.box.add([]event{{call: fn}}, nil)
 }
 
 // call runs a function on the shard and waits for it; false if it has ended.
@@ -394,19 +395,18 @@ func (s *shard) encodeSettlements(sh *shareGroup) {
 		}
 		part := sh.window(w.Partition()).part
 		s.encoded = s.settlement.AppendTo(s.encoded[:0])
-		s.section = entry.AppendSettlementSection(s.section, sh.id, part.id, s.encoded)
+		s.section = entry.AppendSettlementSection(s.section, sh.ID, part.ID, s.encoded)
 	}
 }
 
 // settled applies a settlement of the log to the durable layer.
-func (s *shard) settled(e *event) error {
-	sh := e.share
-	w := sh.window(e.part.index)
+func (s *shard) settled(sh *shareGroup, p *partition, data []byte) error {
+	w := sh.window(p.Index)
 	if sh.gone || w == nil {
 		return nil
 	}
 	st := &s.applied // windows swap slices with s.settlement
-	rest, err := sharegroup.DecodeSettlement(e.data, st)
+	rest, err := sharegroup.DecodeSettlement(data, st)
 	if err == nil && len(rest) > 0 {
 		err = fmt.Errorf("%w: %d bytes after a settlement", entry.ErrFormat, len(rest))
 	}
@@ -432,73 +432,18 @@ func (s *shard) settled(e *event) error {
 	return nil
 }
 
-// topicState is a shard's state for one topic.
-type topicState struct {
-	at     int // place in the shard's list
-	parts  []*partition
-	shares []*shareGroup
-	active []*shareGroup // groups with consumers, which are notified of appends immediately
-}
-
-// handle processes one event.
-func (s *shard) handle(e *event) {
-	switch e.kind {
-	case evExtended:
-		e.part.announced = e.end
-		s.extended(e.part, e.n)
-	case evSettled:
-		if err := s.settled(e); err != nil {
-			s.log.Error().Err(err).Uint64("group", uint64(e.share.id)).Msg("failed to decode a settlement in the log; messages may be redelivered")
-		}
-	case evTrimmed:
-		s.trimmed(e.part, e.n)
-	case evPartition:
-		s.addPartition(e.part)
-	case evGroup:
-		s.addShare(e.share)
-	case evWindow:
-		s.addWindow(e.share, &window{Window: e.window, part: e.part})
-	case evOwner:
-		e.share.owner = e.on
-		s.floorsMoved(e.share.topic)
-	case evRetention:
-		e.part.trim.retention = e.retention
-		s.floorMoved(e.part)
-	case evLimits:
-		s.applyLimits(e.share, e.limits)
-	case evDropped:
-		s.dropShare(e.share)
-	case evTopicDropped:
-		s.dropTopic(e.topic)
-	case evLead:
-		s.lead(uint64(e.n))
-		e.call()
-	case evUnlead:
-		s.stepDown(errNotLeading)
-	case evSnapshot:
-		e.job.AddWindows(s.index, s.durable())
-	case evBound, evUnbound, evForgotten:
-		s.onQoS2Event(e)
-	case evTick:
-		s.tick()
-	case evLease: // paused deliveries resume in this step
-	case evCall:
-		e.call()
-	}
-}
-
 // extended notifies the active groups of new records.
 func (s *shard) extended(p *partition, expiring int64) {
-	if prioritized := p.prioritized.Load(); expiring > p.trim.expiring || prioritized > p.trim.prioritized {
+	if prioritized := p.Prioritized.Load(); expiring > p.trim.expiring || prioritized > p.trim.prioritized {
 		p.trim.expiring, p.trim.prioritized = max(p.trim.expiring, expiring), prioritized
 		for _, sh := range p.topic.state.shares {
 			s.updateEnforcement(sh)
 		}
 	}
 	for _, sh := range p.topic.state.active {
-		if w := sh.window(p.index); w != nil {
+		if w := sh.window(p.Index); w != nil {
 			if sh.enforced {
-				s.reserveForWaiting(sh, w, p.log.End())
+				s.reserveForWaiting(sh, w, p.Log.End())
 			}
 			w.extend()
 			s.queue(sh)
@@ -507,7 +452,7 @@ func (s *shard) extended(p *partition, expiring int64) {
 }
 
 func (s *shard) addPartition(p *partition) {
-	p.announced = p.log.End()
+	p.announced = p.Log.End()
 	l := &p.topic.state
 	if len(l.parts) == 0 {
 		l.at = len(s.topics)
@@ -535,11 +480,11 @@ func (s *shard) addShare(sh *shareGroup) {
 }
 
 func (s *shard) addWindow(sh *shareGroup, w *window) {
-	w.known = w.part.log.End()
+	w.known = w.part.Log.End()
 	s.endFetches(sh, nil) // they did not ask for this partition
 	sh.add(w)
 	if sh.group != nil {
-		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
+		sh.group.Lead(w.part.Index, w.Window, s.term, w.known)
 		w.extend()
 	}
 	s.updateEnforcement(sh)
@@ -553,7 +498,7 @@ func (s *shard) dropShare(sh *shareGroup) {
 		return
 	}
 	s.countDeleted(sh)
-	s.endConsumers(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.spec.Address.Group, "the queue or group was deleted"))
+	s.endConsumers(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.Address().Group, "the queue or group was deleted"))
 	sh.gone = true
 	sh.windows, sh.group, sh.deadLetters, sh.deadLetterBatch = nil, nil, nil, nil
 	sh.notifyDeadLettersDone()
@@ -630,8 +575,8 @@ func (s *shard) activate(sh *shareGroup) {
 	}
 	sh.group = sharegroup.NewGroup(sh.policy)
 	for _, w := range sh.windows {
-		w.known = w.part.log.End()
-		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
+		w.known = w.part.Log.End()
+		sh.group.Lead(w.part.Index, w.Window, s.term, w.known)
 		w.extend()
 	}
 	s.reacquireBound(sh)
@@ -657,7 +602,7 @@ func (s *shard) stepDown(reason error) {
 			}
 			s.endConsumers(sh, reason)
 			for _, w := range sh.windows {
-				sh.group.Unlead(w.part.index)
+				sh.group.Unlead(w.part.Index)
 				w.reservedTo = 0
 			}
 			sh.group, sh.deadLetters, sh.deadLetterBatch, sh.sessionHolders = nil, nil, nil, nil
@@ -672,7 +617,7 @@ func (s *shard) stepDown(reason error) {
 // join adds a member.
 func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	if sh.gone {
-		return nil, noGroup(sh.id)
+		return nil, fsm.GroupNotFound(sh.ID)
 	}
 	if s.term == 0 {
 		return nil, errNotLeading
@@ -683,14 +628,14 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 		Priority: opt.Priority, WasActive: opt.WasActive, Timeout: int64(max(opt.Timeout, 0)),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.spec.Address.Group, "conflict with an exclusive consumer")
+		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.Address().Group, "conflict with an exclusive consumer")
 	}
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeInternal, "group", sh.spec.Address.Group, "%v", err)
+		return nil, kernel.Errorf(kernel.CodeInternal, "group", sh.Address().Group, "%v", err)
 	}
 	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
 	if opt.Session != "" {
-		m.session = kernel.SessionName(sh.spec.Address.Tenant, opt.Session)
+		m.session = kernel.SessionName(sh.Address().Tenant, opt.Session)
 	}
 	if sh.consumers == nil {
 		sh.consumers = make(map[sharegroup.ConsumerID]*Consumer)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/log"
 )
@@ -14,21 +15,14 @@ import (
 // flight at a crash are marked redelivered. See sharegroup.Policy.
 const readAhead = 4096
 
-// shareGroup is one share group. The state machine writes revision, marks and spec under the
-// table's lock; the later fields belong to the shard.
+// shareGroup adds dispatch state to a replicated share group. The shard owns all fields
+// after topic, and shares only stat.
 type shareGroup struct {
-	id         GroupID
-	topic      *topic
-	revision   uint64
-	limited    uint64 // revision of its limits
-	marks      Mark
-	spec       GroupSpec
-	ttlHistory ttlHistory  // the machine's; the shard reads earlierTTLs
-	boundCount int         // records bound to sessions; owned by the state machine
-	deleted    atomic.Bool // set by the state machine before any notification
+	fsm.ShareGroup
+	topic *topic
 
 	limits      kernel.Limits
-	earlierTTLs ttlHistory
+	earlierTTLs fsm.TTLHistory
 	enforced    bool // limits are enforced even without consumers
 	due         int64
 	dueAt       int // place in the shard's list of those with something to expire, from 1
@@ -101,21 +95,24 @@ type window struct {
 
 // extend tells the window about everything that the partition holds by now.
 func (w *window) extend() {
-	w.known = w.part.log.End()
-	w.Prioritize(w.part.prioritized.Load())
+	w.known = w.part.Log.End()
+	w.Prioritize(w.part.Prioritized.Load())
 	w.Extend(w.known)
 }
 
-func newShareGroup(id GroupID, t *topic, spec GroupSpec, revision uint64) *shareGroup {
-	s := &shareGroup{id: id, topic: t, spec: spec, revision: revision, limited: revision, owner: spec.Owner}
-	s.stat.seen.Store(-1)
-	s.setLimits(spec.Limits)
-	return s
+// shareGroupOf returns the dispatch state of g, or nil for nil.
+func shareGroupOf(g *fsm.ShareGroup) *shareGroup {
+	if g == nil {
+		return nil
+	}
+	return g.Dispatch.(*shareGroup)
 }
+
+func (g *Group) shareGroup(id GroupID) *shareGroup { return shareGroupOf(g.fsm.ShareGroup(id)) }
 
 // window returns the window on a partition, or nil.
 func (s *shareGroup) window(index int32) *window {
-	if len(s.windows) == 1 && s.windows[0].part.index == index {
+	if len(s.windows) == 1 && s.windows[0].part.Index == index {
 		return s.windows[0]
 	}
 	i, ok := s.search(index)
@@ -126,11 +123,11 @@ func (s *shareGroup) window(index int32) *window {
 }
 
 func (s *shareGroup) search(index int32) (int, bool) {
-	return slices.BinarySearchFunc(s.windows, index, func(w *window, x int32) int { return cmp.Compare(w.part.index, x) })
+	return slices.BinarySearchFunc(s.windows, index, func(w *window, x int32) int { return cmp.Compare(w.part.Index, x) })
 }
 
 func (s *shareGroup) add(w *window) {
-	i, _ := s.search(w.part.index)
+	i, _ := s.search(w.part.Index)
 	windows := slices.Insert(slices.Clip(s.windows), i, w) // copies, because stat.windows shares the old slice
 	s.windows = windows
 	s.stat.windows.Store(&windows)
@@ -153,7 +150,7 @@ func (s *shareGroup) publish() {
 	}
 	for _, w := range s.windows {
 		if !w.Leading() {
-			w.known = w.part.log.End()
+			w.known = w.part.Log.End()
 			ready += w.Unsettled(w.known)
 		}
 		seen += w.known
@@ -205,5 +202,5 @@ func removeShare(list []*shareGroup, s *shareGroup) []*shareGroup {
 }
 
 func searchShare(list []*shareGroup, s *shareGroup) (int, bool) {
-	return slices.BinarySearchFunc(list, s.id, func(x *shareGroup, id GroupID) int { return cmp.Compare(x.id, id) })
+	return slices.BinarySearchFunc(list, s.ID, func(x *shareGroup, id GroupID) int { return cmp.Compare(x.ID, id) })
 }

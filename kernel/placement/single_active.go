@@ -46,7 +46,7 @@ func (m *Consumer) Activity() kernel.Activity {
 
 // ActiveTag returns the tag of a group's single active consumer, and false if it has none.
 func (g *Group) ActiveTag(id GroupID) (tag string, ok bool) {
-	if sh := g.fsm.share(id); sh != nil {
+	if sh := g.shareGroup(id); sh != nil {
 		if m := sh.stat.active.Load(); m != nil {
 			return m.tag, true
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 )
 
 // BenchmarkSnapshot measures how long a flush blocks publishers, with 100,000 topics of
@@ -14,12 +15,12 @@ func BenchmarkSnapshot(b *testing.B) {
 	for i := range 100_000 {
 		id := kernel.TopicID{byte(i * 77), byte(i >> 8), byte(i >> 16), byte(i), 15: byte(i)}
 		a := kernel.SessionAddress("/", fmt.Sprintf("session-%d", i/10), kernel.Plain, fmt.Sprintf("home/%d/device/%d", i/10, i%10))
-		s.command(b, createPartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
-		s.command(b, createGroupCommand(GroupSpec{Topic: id, Address: a}, 1))
+		s.command(b, fsm.CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
+		s.command(b, fsm.CreateGroupCommand(GroupSpec{Topic: id, Address: a}, 1))
 	}
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		s.fsm.snapshot()
+		s.fsm.Snapshot()
 	}
 }

@@ -26,7 +26,7 @@ func (h *history) subscribe() {
 
 func (h *history) subscribeTo(i int, opt kernel.ConsumerOptions) *subscriber {
 	g := h.model.groups[i]
-	s := &subscriber{h: h, group: g, sh: h.g.fsm.groups[g.id], auto: opt.AutoSettle}
+	s := &subscriber{h: h, group: g, sh: h.g.shareGroup(g.id), auto: opt.AutoSettle}
 	m, err := h.g.Join(g.id, opt, s)
 	if err != nil {
 		h.failf("join: %v", err)
@@ -46,7 +46,7 @@ func (s *subscriber) Deliver(batch []kernel.Delivery) {
 		h.failf("group %d: delivery after Leave", g.id)
 	}
 	for _, d := range batch {
-		part := s.sh.topic.part(d.Partition).id
+		part := s.sh.window(d.Partition).part.ID
 		at := place{part, d.Offset}
 		h.note(int(g.id), int(part), int(d.Offset), int(d.Acquired))
 		h.model.checkContent(part, d.Offset, numberOf(d.Record))
@@ -118,13 +118,13 @@ func (s *subscriber) settle() {
 	from := s.h.rng.Intn(len(s.held))
 	n := 1 + s.h.rng.Intn(len(s.held)-from)
 	for _, at := range s.held[from : from+n] {
-		p := s.h.g.fsm.parts[at.part]
+		p := s.h.g.partition(at.part)
 		if o != kernel.Release {
 			s.group.now[at] = true
 			s.group.acked[at] = s.group.acked[at] || o == kernel.Accept || !s.group.dying
 		}
 		delete(s.group.held, at)
-		s.m.Settle(o, p.index, at.offset, at.offset)
+		s.m.Settle(o, p.Index, at.offset, at.offset)
 	}
 	s.held = slices.Delete(s.held, from, from+n)
 }
@@ -133,7 +133,7 @@ func (s *subscriber) acceptAll() {
 	for _, at := range s.held {
 		s.group.acked[at], s.group.now[at] = true, true
 		delete(s.group.held, at)
-		s.m.Settle(kernel.Accept, s.h.g.fsm.parts[at.part].index, at.offset, at.offset)
+		s.m.Settle(kernel.Accept, s.h.g.partition(at.part).Index, at.offset, at.offset)
 	}
 	s.held = nil
 }

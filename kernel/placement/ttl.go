@@ -2,13 +2,11 @@ package placement
 
 import (
 	"container/heap"
-	"encoding/binary"
 	"math"
 	"strconv"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -40,8 +38,8 @@ func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 		due = never
 		below := head + 1
 		if ttl, end := sh.ttlAt(w, head); ttl >= 0 {
-			due = w.part.arrivals.at(head) + ttl.Milliseconds()
-			below = max(below, min(w.part.arrivals.before(now-ttl.Milliseconds()), end, reach))
+			due = w.part.Arrivals.At(head) + ttl.Milliseconds()
+			below = max(below, min(w.part.Arrivals.Before(now-ttl.Milliseconds()), end, reach))
 		}
 		if due > now && head < w.part.trim.expiring {
 			due = min(due, w.expiry(head, &w.head))
@@ -94,7 +92,7 @@ type headMemo struct {
 // valid until the next peek.
 func (w *window) peek(offset int64) *record.View {
 	if w.peekCursor == nil {
-		w.peekCursor = w.part.log.Cursor()
+		w.peekCursor = w.part.Log.Cursor()
 	}
 	w.peekCursor.SeekTo(offset)
 	v, err := w.peekCursor.Next()
@@ -169,7 +167,7 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 		l.below, l.end = 0, end
 		if ttl >= 0 {
 			l.now = s.clock.wall()
-			l.below = l.window.part.arrivals.before(l.now - ttl.Milliseconds())
+			l.below = l.window.part.Arrivals.Before(l.now - ttl.Milliseconds())
 		}
 	}
 	if v.Offset < l.below {
@@ -254,78 +252,12 @@ func (s *shard) nextDue() (wait time.Duration, ok bool) {
 	return time.Duration(min(ms, time.Hour.Milliseconds())) * time.Millisecond, true // a distant time would overflow
 }
 
-// A ttlHistory holds a group's earlier message TTLs. As in RabbitMQ, a record keeps
-// the TTL that was in force when it was appended, so a new policy does not expire a
-// backlog. The spans of each partition are in offset order. A history is immutable
-// and shared between the state machine and the shard.
-type ttlHistory []ttlSpan
-
-// A ttlSpan covers a partition's records from the end of its previous span.
-type ttlSpan struct {
-	partition PartitionID
-	end       int64         // exclusive
-	ttl       time.Duration // negative for none
-}
-
-// maxTTLSpans bounds the spans per partition. Beyond it the two oldest are merged
-// under the longer TTL, so that no record expires early.
-const maxTTLSpans = 32
-
-// closed returns h with ttl recorded for all records that it does not cover yet,
-// and without the spans whose records were deleted.
-func (h ttlHistory) closed(parts []*partition, ttl time.Duration) (next ttlHistory) {
-	for _, p := range parts {
-		var spans ttlHistory
-		covered := p.log.Start()
-		for _, s := range h {
-			if s.partition == p.id && s.end > covered {
-				spans, covered = append(spans, s), s.end
-			}
-		}
-		if end := p.log.End(); end > covered {
-			spans = append(spans, ttlSpan{p.id, end, ttl})
-		}
-		if len(spans) > maxTTLSpans {
-			if a, b := spans[0].ttl, spans[1].ttl; a < 0 || b >= 0 && a > b {
-				spans[1].ttl = a
-			}
-			spans = spans[1:]
-		}
-		next = append(next, spans...)
-	}
-	return next
-}
-
-func (h ttlHistory) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(h)))
-	for _, s := range h {
-		b = binary.AppendUvarint(b, uint64(s.partition))
-		b = binary.AppendUvarint(b, uint64(s.end))
-		b = binary.AppendVarint(b, int64(s.ttl))
-	}
-	return b
-}
-
-func decodeTTLHistory(d *entry.Decoder) (h ttlHistory) {
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		h = append(h, ttlSpan{PartitionID(d.Uvarint()), d.Offset(), time.Duration(d.Varint())})
-	}
-	return h
-}
-
-func messageTTL(l *kernel.Limits) time.Duration {
-	if l == nil {
-		return kernel.Unlimited
-	}
-	return l.MessageTTL
-}
-
 // ttlAt returns the group's TTL for the records from offset up to end; it is
 // negative if they have none.
 func (sh *shareGroup) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
 	for _, s := range sh.earlierTTLs {
-		if s.partition == w.part.id && offset < s.end {
-			return s.ttl, s.end
+		if s.Partition == w.part.ID && offset < s.End {
+			return s.TTL, s.End
 		}
 	}
 	return sh.limits.MessageTTL, math.MaxInt64
@@ -338,7 +270,7 @@ func (sh *shareGroup) mayExpire(w *window) bool {
 		return false
 	}
 	for _, s := range sh.earlierTTLs {
-		if s.partition == w.part.id && s.ttl >= 0 && s.end > w.AckFloor() {
+		if s.Partition == w.part.ID && s.TTL >= 0 && s.End > w.AckFloor() {
 			return true
 		}
 	}

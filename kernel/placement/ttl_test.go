@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -49,7 +50,7 @@ func TestManyTTLChangesKeepBacklog(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		part, id := limitedQueue(t, g, 1, nil)
 		publish(t, g, g.Targets(part), 0, 1)
-		for i := uint64(1); i <= maxTTLSpans+1; i++ {
+		for i := uint64(1); i <= fsm.MaxTTLSpans+1; i++ {
 			ttl := time.Duration(i%2) * time.Millisecond
 			must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), i+1))
 			publish(t, g, g.Targets(part), i, i+1)
@@ -67,4 +68,36 @@ func TestManyTTLChangesKeepBacklog(t *testing.T) {
 			}
 		}))
 	})
+}
+
+// TestTTLCountsFromAppend: idle time before a publish does not count towards its
+// TTL, in a new or an emptied queue, with or without restarts.
+func TestTTLCountsFromAppend(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		var elapsed atomic.Int64
+		n := newNode(t, vfstest.NewMem(), "data")
+		n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
+		g := n.open()
+		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }))
+		after := func(d time.Duration, want int64) {
+			t.Helper()
+			if elapsed.Add(int64(d)); restart {
+				n.close(g)
+				g = n.open()
+			}
+			m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+			defer m.Leave()
+			take(t, m, 0)
+			if ready, _, _ := g.Count(id); ready != want {
+				t.Fatalf("restart %v, at %v: %d ready, want %d", restart, time.Duration(elapsed.Load()), ready, want)
+			}
+		}
+		for i := range uint64(2) {
+			after(2*time.Hour, 0)
+			publish(t, g, g.Targets(part), i, i+1)
+			after(time.Hour-time.Millisecond, 1)
+			after(time.Millisecond, 0)
+		}
+		n.close(g)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -52,16 +53,16 @@ func (n *wlife) churn() {
 	case 0:
 		n.declare(put)
 		keep, _ := n.retentionOf(id)
-		body = createPartitionsCommand(id, []PartitionSpec{{Retention: keep}}, n.knows.Revision())
+		body = fsm.CreatePartitionsCommand(id, []PartitionSpec{{Retention: keep}}, n.knows.Revision())
 	case 1:
 		n.declare(put)
 		keep, _ := n.retentionOf(id)
-		body = setRetentionCommand(id, keep, n.knows.Revision())
+		body = fsm.SetRetentionCommand(id, keep, n.knows.Revision())
 	case 2:
-		body = createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, n.knows.Revision())
+		body = fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, n.knows.Revision())
 	case 3:
 		n.declare(catalog.DropTopic{ID: id})
-		body = topicCommand(cmdDropTopic, id, n.knows.Revision())
+		body = fsm.DropTopicCommand(id, n.knows.Revision())
 	default:
 		n.purge(n.w.truth.groups[n.w.rng.Intn(len(n.w.truth.groups))])
 		return
@@ -74,7 +75,7 @@ func (n *wlife) purge(g *wgroup) {
 	if g.dying {
 		return // the model expects a dead letter, and a purge creates none
 	}
-	sh := n.g.fsm.groups[g.id]
+	sh := n.g.shareGroup(g.id)
 	sh.topic.shard.call(func() {
 		if term := sh.topic.shard.term; term != 0 {
 			g.purged[term] = true

@@ -93,8 +93,8 @@ func (w *world) stuck() string {
 			return "a replica lacks segments"
 		}
 		for _, g := range w.truth.groups {
-			for _, win := range l.g.fsm.groups[g.id].windows {
-				if win.Unsettled(win.part.log.End()) > 0 {
+			for _, win := range l.g.shareGroup(g.id).windows {
+				if win.Unsettled(win.part.Log.End()) > 0 {
 					return "records are unsettled"
 				}
 			}
@@ -131,14 +131,14 @@ func (w *world) compare() {
 func (t *truth) check() {
 	g := t.w.nodes[0].life.g
 	for _, id := range t.parts {
-		t.checkPartition(g.fsm.parts[id])
+		t.checkPartition(g.partition(id))
 	}
 	for _, x := range t.groups {
-		for _, w := range g.fsm.groups[x.id].windows {
+		for _, w := range g.shareGroup(x.id).windows {
 			t.checkWindow(x, w)
 		}
 	}
-	there := t.read(g.fsm.parts[t.tomb])
+	there := t.read(g.partition(t.tomb))
 	for token := range t.tombed {
 		if !slices.Contains(there, token) {
 			t.w.failf("committed dead letter of record %d is missing", token)
@@ -148,11 +148,11 @@ func (t *truth) check() {
 
 // read returns the records of a partition.
 func (t *truth) read(p *partition) (tokens []uint64) {
-	c := p.log.Cursor()
+	c := p.Log.Cursor()
 	for {
 		v, err := c.Next()
 		if err != nil {
-			t.w.failf("partition %d: %v", p.id, err)
+			t.w.failf("partition %d: %v", p.ID, err)
 			return tokens
 		}
 		if v == nil {
@@ -169,33 +169,33 @@ func (t *truth) checkPartition(p *partition) {
 	places := make(map[uint64]int64)
 	last := make(map[*int]uint64)
 	began := 0
-	for o := range p.log.End() {
-		token, ok := t.content[place{p.id, o}]
+	for o := range p.Log.End() {
+		token, ok := t.content[place{p.ID, o}]
 		if !ok {
-			t.w.failf("partition %d: offset %d was never observed", p.id, o)
+			t.w.failf("partition %d: offset %d was never observed", p.ID, o)
 			return
 		}
 		s := t.sent[token]
 		if old, ok := places[token]; ok {
-			t.w.failf("partition %d: record %d is stored twice, at %d and %d", p.id, token, old, o)
+			t.w.failf("partition %d: record %d is stored twice, at %d and %d", p.ID, token, old, o)
 		}
 		places[token] = o
 		if s.confirmed > 0 && s.confirmed < began {
-			t.w.failf("partition %d: record %d is stored after a record sent later than its confirm", p.id, token)
+			t.w.failf("partition %d: record %d is stored after a record sent later than its confirm", p.ID, token)
 		}
 		began = max(began, s.began)
 		if len(s.tries) == 1 {
 			conn := s.tries[0].conn
 			if before, ok := last[conn]; ok && before > token {
-				t.w.failf("partition %d: record %d comes after %d of the same connection", p.id, token, before)
+				t.w.failf("partition %d: record %d comes after %d of the same connection", p.ID, token, before)
 			}
 			last[conn] = token
 		}
 	}
 	for _, s := range t.sent {
 		_, there := places[s.token]
-		if s.confirmed > 0 && !there && slices.Contains(s.parts, p.id) {
-			t.w.failf("partition %d: record %d of %v was confirmed and is missing", p.id, s.token, s.parts)
+		if s.confirmed > 0 && !there && slices.Contains(s.parts, p.ID) {
+			t.w.failf("partition %d: record %d of %v was confirmed and is missing", p.ID, s.token, s.parts)
 		}
 	}
 	t.checkStart(p)
@@ -204,9 +204,9 @@ func (t *truth) checkPartition(p *partition) {
 // checkWindow checks that the window has exactly the settlements that truth.settle and
 // truth.moved recorded.
 func (t *truth) checkWindow(g *wgroup, w *window) {
-	for o := w.part.log.Start(); o < w.part.log.End(); o++ {
-		if w.Settled(o) != (g.settled[place{w.part.id, o}] != 0) {
-			t.w.failf("group %d, partition %d: Settled(%d) = %v, want the opposite", g.id, w.part.id, o, w.Settled(o))
+	for o := w.part.Log.Start(); o < w.part.Log.End(); o++ {
+		if w.Settled(o) != (g.settled[place{w.part.ID, o}] != 0) {
+			t.w.failf("group %d, partition %d: Settled(%d) = %v, want the opposite", g.id, w.part.ID, o, w.Settled(o))
 		}
 	}
 }
@@ -215,9 +215,9 @@ func (t *truth) checkWindow(g *wgroup, w *window) {
 // covers groups whose owner flag changes.
 func (t *truth) checkStart(p *partition) {
 	for _, g := range t.groups {
-		for o := int64(0); g.owner && !g.turns && g.topic == p.topic.id && o < p.log.Start(); o++ {
-			if g.settled[place{p.id, o}] == 0 {
-				t.w.failf("partition %d: offset %d was trimmed before group %d settled it", p.id, o, g.id)
+		for o := int64(0); g.owner && !g.turns && g.topic == p.topic.ID && o < p.Log.Start(); o++ {
+			if g.settled[place{p.ID, o}] == 0 {
+				t.w.failf("partition %d: offset %d was trimmed before group %d settled it", p.ID, o, g.id)
 			}
 		}
 	}

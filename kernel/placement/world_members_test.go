@@ -103,7 +103,7 @@ func (s *wmember) Deliver(batch []kernel.Delivery) {
 // handOut checks and records a delivery.
 func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
 	term := sh.topic.shard.term
-	at := place{sh.topic.part(d.Partition).id, d.Offset}
+	at := place{sh.window(d.Partition).part.ID, d.Offset}
 	epoch := sh.window(d.Partition).Epoch()
 	w.seen.delivered++
 	w.note(int(g.id), int(at.part), int(d.Offset), int(d.Acquired))
@@ -162,6 +162,6 @@ func (s *wmember) settleRun(o kernel.Outcome, from, n int) {
 			s.w.seen.accepted++
 		}
 		s.group.say(at, s.term, o)
-		s.m.Settle(o, s.life.g.fsm.parts[at.part].index, at.offset, at.offset)
+		s.m.Settle(o, s.life.g.partition(at.part).Index, at.offset, at.offset)
 	}
 }

@@ -19,10 +19,10 @@ func (n *wlife) move() {
 	if g.dying || g.pins || !n.serves() {
 		return // the model cannot rewind dead letters or QoS 2 deliveries
 	}
-	sh := n.g.fsm.groups[g.id]
+	sh := n.g.shareGroup(g.id)
 	to := make(map[int32]int64)
-	for _, p := range sh.topic.parts {
-		to[p.index] = n.w.rng.Int63n(p.log.End() + 1)
+	for _, p := range n.g.fsm.PartitionsOf(&sh.topic.Topic) {
+		to[p.Index] = n.w.rng.Int63n(p.Log.End() + 1)
 	}
 	s := sh.topic.shard
 	s.call(func() {

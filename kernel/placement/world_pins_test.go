@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
@@ -14,7 +15,7 @@ type wpinner struct {
 	wconn
 	g     *wgroup
 	link  *wlink // nil while disconnected
-	wait  <-chan commandResult
+	wait  <-chan fsm.CommandResult
 	pins  [4]wpin
 	order uint64
 	took  map[place]bool // records it has accepted or rejected
@@ -74,7 +75,7 @@ func (p *wpinner) here() bool {
 // ask proposes the barrier that told polls.
 func (p *wpinner) ask() {
 	if p.wait == nil {
-		p.wait, _ = p.life.g.prop.command(barrierCommand())
+		p.wait, _ = p.life.g.prop.command(fsm.BarrierCommand())
 		p.link.ended = p.link.ended || p.wait == nil
 	}
 }
@@ -83,7 +84,7 @@ func (p *wpinner) told() bool {
 	select {
 	case res := <-p.wait:
 		p.wait = nil
-		if res.err != nil {
+		if res.Err != nil {
 			p.link.ended = true
 			return false
 		}
@@ -97,25 +98,22 @@ func (p *wpinner) told() bool {
 func (p *wpinner) sync() {
 	first := !p.link.synced
 	p.link.synced, p.final = true, p.w.last
-	l := p.life.g.fsm.packetIDs[simReader]
+	deliveries := p.life.g.deliveriesOf(simReader)
 	for n := range p.pins {
 		x := &p.pins[n]
-		var is *qos2Delivery
-		if l != nil {
-			is = l.pins[uint16(n)]
-		}
+		is := deliveries[uint16(n)]
 		ours := is != nil && is.Count == x.id.Count
 		switch {
 		case is != nil && !ours, x.state == simFree && ours:
-			p.w.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.offset, is.Count)
-		case x.state == simIn && (!ours || is.taken), x.state == simTaken && (!ours || !is.taken), x.state == simTaking && !ours:
+			p.w.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.Offset, is.Count)
+		case x.state == simIn && (!ours || is.Received), x.state == simTaken && (!ours || !is.Received), x.state == simTaking && !ours:
 			p.w.failf("packet ID %d lost its QoS 2 state for offset %d", n, x.at.offset)
-		case ours && !is.taken && p.g.settled[x.at] != 0 && !p.took[x.at]: // a failed settlement is proposed again, a QoS 2 command is not
+		case ours && !is.Received && p.g.settled[x.at] != 0 && !p.took[x.at]: // a failed settlement is proposed again, a QoS 2 command is not
 			p.w.failf("offset %d is settled while awaiting PUBREC", x.at.offset)
 		case !ours:
 			x.state, x.id = simFree, kernel.QoS2ID{}
 		case x.state == simEnding && !first: // the completion may not be proposed yet
-		case is.taken:
+		case is.Received:
 			x.state = simTaken
 		default:
 			x.state = simIn
@@ -269,7 +267,7 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 	l.g.prop.lead(l.raft.Term() - 1) // as if the proposer had missed a leader change
 	var told error
 	done := wdone(func(res kernel.Result) { told = res.Err })
-	body := appendPinRun([]byte{cmdQoS2}, simReader, 1, appendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, 0, g.id, part, 0))
+	body := fsm.AppendQoS2Run(fsm.QoS2Command(nil), simReader, 1, fsm.AppendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, 0, g.id, part, 0))
 	must(t, l.g.prop.append(&publication{command: body, done: &done}, 0))
 	for range 20 {
 		w.quiet()
@@ -297,7 +295,7 @@ func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
 	w.last = true
 	l := w.leader()
 	s := l.g.shards[0]
-	s.qos2Ops = appendPinRun(s.qos2Ops, simReader, 1, appendPinOp(nil, opAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
+	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, simReader, 1, fsm.AppendQoS2Op(nil, fsm.OpAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
 	l.g.onUnlead()
 	s.step()
 	if open := l.g.prop.open; !open.empty() || len(open.commands) > 0 {

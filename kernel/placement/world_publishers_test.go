@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -185,7 +186,7 @@ func (p *wproducer) done() bool {
 type wsession struct {
 	wconn
 	synced *wlife // process from which the IDs were loaded
-	wait   <-chan commandResult
+	wait   <-chan fsm.CommandResult
 	count  uint64
 	epoch  uint64
 	uses   [4]wuse
@@ -216,12 +217,12 @@ func (p *wsession) sync() bool {
 	}
 	if p.wait == nil {
 		p.epoch++
-		p.wait, _ = p.life.g.prop.command(fenceCommand(simPublisher, p.epoch, 0))
+		p.wait, _ = p.life.g.prop.command(fsm.FenceCommand(simPublisher, p.epoch, 0))
 		return false
 	}
 	select {
 	case res := <-p.wait:
-		if p.wait = nil; res.err != nil {
+		if p.wait = nil; res.Err != nil {
 			p.leave()
 			return false
 		}
@@ -229,13 +230,10 @@ func (p *wsession) sync() bool {
 		return false
 	}
 	p.synced = p.life
-	l := p.life.g.fsm.packetIDs[simPublisher]
-	if l == nil {
-		l = &packetIDTable{}
-	}
+	packetIDs := p.life.g.fsm.PacketIDs(simPublisher)
 	for n := range p.uses {
 		u := &p.uses[n]
-		_, used := l.used[uint16(n)]
+		_, used := packetIDs[uint16(n)]
 		switch u.sent = false; {
 		case u.s == nil:
 		case u.stored:

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -75,10 +76,10 @@ func (w *world) make(l *wlife) bool {
 		for range 1000 {
 			select {
 			case res := <-ch:
-				if res.err != nil {
-					w.failf("command: %v", res.err)
+				if res.Err != nil {
+					w.failf("command: %v", res.Err)
 				}
-				return res.ids
+				return res.IDs
 			default:
 				w.quiet()
 			}
@@ -86,7 +87,7 @@ func (w *world) make(l *wlife) bool {
 		w.failf("command did not complete")
 		return nil
 	}
-	ids := do(createPartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
+	ids := do(fsm.CreatePartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if len(ids) == 0 {
 		return false
 	}
@@ -96,16 +97,16 @@ func (w *world) make(l *wlife) bool {
 		for k := range specs {
 			specs[k] = PartitionSpec{Index: int32(k), Retention: st.retention}
 		}
-		for _, id := range do(createPartitionsCommand(topicN(byte(i+1)), specs, 1)) {
+		for _, id := range do(fsm.CreatePartitionsCommand(topicN(byte(i+1)), specs, 1)) {
 			t.addPart(PartitionID(id), topicN(byte(i+1)))
 		}
 		for k := range st.groups {
 			spec := GroupSpec{Address: kernel.GroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
 				Topic: topicN(byte(i + 1)), Owner: k == 0, FromStart: true}
-			command := createGroupCommand(spec, 1)
+			command := fsm.CreateGroupCommand(spec, 1)
 			if i == simLimited {
 				spec.Limits = simLimits()
-				command = createLimitedCommand(spec, 1)
+				command = fsm.CreateLimitedCommand(spec, 1)
 			}
 			ids := do(command)
 			if len(ids) == 0 {
@@ -115,8 +116,8 @@ func (w *world) make(l *wlife) bool {
 			t.byID[GroupID(ids[0])].turns = st.retention != kernel.RetainDay && k == st.groups-1
 		}
 	}
-	ids = do(createPartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
-	group := do(createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	ids = do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
+	group := do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if len(ids) == 0 || len(group) == 0 {
 		return false
 	}
@@ -222,10 +223,10 @@ func (n *wlife) some(k int) {
 			n.g.prop.settleTimeout()
 		}
 	case k < 96:
-		n.g.prop.command(flushCommand()) //nolint:errcheck // fails without leadership
+		n.g.prop.command(fsm.FlushCommand()) //nolint:errcheck // fails without leadership
 	case k < 97:
-		if ids := snapshot.ChooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // a new leader may not know that a follower needs these segments
-			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome
+		if ids := snapshot.ChooseMerge(n.g.fsm.Log().Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // a new leader may not know that a follower needs these segments
+			n.g.prop.command(fsm.MergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case k < 99:
 		n.pull()
@@ -252,7 +253,7 @@ func (n *wlife) turnOwner() {
 	}
 	g := turning[n.w.rng.Intn(len(turning))]
 	if n.serves() {
-		n.g.prop.command(setOwnerCommand(g.id, n.w.rng.Intn(2) == 0), g.topic) //nolint:errcheck // fails without leadership
+		n.g.prop.command(fsm.SetOwnerCommand(g.id, n.w.rng.Intn(2) == 0), g.topic) //nolint:errcheck // fails without leadership
 	}
 }
 

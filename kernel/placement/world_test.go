@@ -180,7 +180,7 @@ func (n *wlife) open() error {
 	g.disk.writeFailed = nil
 	g.keyed.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
-	g.out.failed, g.fsm.fail = n.failed, n.failed
+	g.out.failed, g.fsm.Fail = n.failed, n.failed
 	n.raft, err = w.net.Start(n.i, raftsim.SimConfig{
 		Log: log.Group(1), Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
 		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,
@@ -309,7 +309,7 @@ const wparts = 8
 
 func (n *wlife) flush() {
 	_, err := n.g.snapshots.Step()
-	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fsm.fetcher != nil {
+	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fetcher != nil {
 		n.w.failf("node %d: flush: %v", n.i, err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/fsm"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -215,7 +216,7 @@ func (t *truth) trim(part PartitionID, start int64) {
 
 // command tracks changes of the owner flag.
 func (t *truth) command(body []byte) {
-	if d := (&entry.Decoder{B: body}); d.Byte() == cmdSetOwner {
+	if d := (&entry.Decoder{B: body}); d.Byte() == fsm.SetOwnerCommand(0, false)[0] {
 		id, owner := GroupID(d.Uvarint()), d.Bool()
 		t.byID[id].owner = owner
 		t.w.seen.turns++
@@ -246,12 +247,12 @@ func (t *truth) settle(g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
 // observe records a replica's new appends.
 func (t *truth) observe(n *wlife) {
 	for _, id := range t.parts {
-		p := n.g.fsm.parts[id]
-		if p == nil || n.known[id] >= p.log.End() {
+		p := n.g.partition(id)
+		if p == nil || n.known[id] >= p.Log.End() {
 			continue
 		}
-		c := p.log.Cursor()
-		c.SeekTo(max(n.known[id], p.log.Start()))
+		c := p.Log.Cursor()
+		c.SeekTo(max(n.known[id], p.Log.Start()))
 		for {
 			v, err := c.Next()
 			if v == nil || err != nil {

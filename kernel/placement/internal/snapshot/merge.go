@@ -162,15 +162,31 @@ func (w *Writer) Reclaim(now, free, floor int64) {
 	}
 }
 
-// held reports whether another checkpoint would free many dead segments. It does not ask
-// again for the same segments, which something else may be holding.
-func (w *Writer) held() bool {
-	var dead int64
+// Wasteful reports whether a flush would free space: dead segments held by old
+// checkpoints, or a long and mostly settled log.
+func (w *Writer) Wasteful() bool {
+	if w.waiting.Load() > 0 || w.full.Load() {
+		return false
+	}
+	dead := w.deadBytes()
+	log, needed := w.Machine.Unflushed(), w.Machine.Log().HeadBytes()
+	return (dead > 0 || log >= w.FlushBytes/4) && dead+log > 2*needed
+}
+
+// deadBytes returns the size of the segments that only checkpoints refer to.
+func (w *Writer) deadBytes() (dead int64) {
 	for _, st := range w.Machine.Log().Segments() {
 		if st.Runs == 0 && !st.Missing {
 			dead += st.Size
 		}
 	}
+	return dead
+}
+
+// held reports whether another checkpoint would free many dead segments. It does not ask
+// again for the same segments, which something else may be holding.
+func (w *Writer) held() bool {
+	dead := w.deadBytes()
 	if dead != w.dead {
 		w.dead, w.asked = dead, 0
 	}

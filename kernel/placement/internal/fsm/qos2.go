@@ -1,10 +1,12 @@
-package placement
+package fsm
 
 import (
 	"cmp"
 	"encoding/binary"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
@@ -20,34 +22,39 @@ type qos2Delivery struct {
 	taken  bool
 }
 
-// Operations in a cmdQoS2 command.
+// Operations in a QoS2Command.
 const (
-	opBind     = 1 // bind the record
-	opAccept   = 2 // acked in the same entry; the packet ID stays in use
-	opComplete = 3 // free the packet ID
+	OpBind     = 1 // bind the record
+	OpAccept   = 2 // acked in the same entry; the packet ID stays in use
+	OpComplete = 3 // free the packet ID
 )
 
-// appendBind encodes an opBind.
-func appendBind(b []byte, id kernel.QoS2ID, epoch uint64, g GroupID, p PartitionID, offset int64) []byte {
-	b = binary.AppendUvarint(appendPinOp(b, opBind, id), epoch)
+// QoS2Command changes outbound deliveries. runs is built with AppendQoS2Run.
+func QoS2Command(runs []byte) []byte { return append([]byte{cmdQoS2}, runs...) }
+
+// AppendBind encodes an OpBind.
+func AppendBind(b []byte, id kernel.QoS2ID, epoch uint64, g GroupID, p PartitionID, offset int64) []byte {
+	b = binary.AppendUvarint(AppendQoS2Op(b, OpBind, id), epoch)
 	b = binary.AppendUvarint(b, uint64(g))
 	b = binary.AppendUvarint(b, uint64(p))
 	return binary.AppendUvarint(b, uint64(offset))
 }
 
-func appendPinOp(b []byte, op byte, id kernel.QoS2ID) []byte {
+// AppendQoS2Op encodes an OpAccept or OpComplete.
+func AppendQoS2Op(b []byte, op byte, id kernel.QoS2ID) []byte {
 	b = binary.AppendUvarint(append(b, op), uint64(id.PacketID))
 	return binary.AppendUvarint(b, id.Count)
 }
 
-func appendPinRun(b []byte, session string, ops int, changes []byte) []byte {
+// AppendQoS2Run encodes a session's operations. changes holds ops of them.
+func AppendQoS2Run(b []byte, session string, ops int, changes []byte) []byte {
 	b = entry.AppendString(b, session)
 	b = binary.AppendUvarint(b, uint64(ops))
 	return append(b, changes...)
 }
 
 // applyQoS2 applies a cmdQoS2 command.
-func (m *fsm) applyQoS2(d *entry.Decoder) {
+func (m *Machine) applyQoS2(d *entry.Decoder) {
 	for len(d.B) > 0 && d.Err == nil {
 		session := d.String()
 		for n := d.Count(2); n > 0 && d.Err == nil; n-- {
@@ -59,28 +66,28 @@ func (m *fsm) applyQoS2(d *entry.Decoder) {
 // outdated reports whether a command that depends on the leader's state was made in an
 // earlier term: a session's record may have gone to another consumer since, or a group may
 // need the records to be compacted. The entry's waiters then get an unknown outcome.
-func (m *fsm) outdated(command []byte) bool {
+func (m *Machine) outdated(command []byte) bool {
 	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdCompact {
 		return false
 	}
 	if m.proposal != nil {
-		m.proposal.outdated = true
+		m.proposal.outcome().Outdated = true
 	}
 	return true
 }
 
-func (m *fsm) applyPin(session string, d *entry.Decoder) {
+func (m *Machine) applyPin(session string, d *entry.Decoder) {
 	op, id := d.Byte(), d.PinID()
 	l := m.packetIDs[session]
 	var old *qos2Delivery
 	if l != nil {
 		old = l.pins[id.PacketID]
 	}
-	if op != opBind && old != nil && old.Count != id.Count {
+	if op != OpBind && old != nil && old.Count != id.Count {
 		old = nil // stale: the packet ID was reused
 	}
 	switch op {
-	case opBind:
+	case OpBind:
 		epoch := d.Uvarint()
 		p := &qos2Delivery{QoS2ID: id, group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()), offset: d.Offset()}
 		if d.Err != nil || epoch != m.packetIDs.epoch(session) {
@@ -91,14 +98,14 @@ func (m *fsm) applyPin(session string, d *entry.Decoder) {
 		}
 		m.packetIDs.of(session).pin(p)
 		m.notifyBound(session, p)
-	case opAccept:
+	case OpAccept:
 		if old != nil {
 			m.unbind(old)
 		}
-	case opComplete:
+	case OpComplete:
 		switch {
 		case old == nil:
-		case isAbandonedName(session):
+		case IsAbandonedName(session):
 			m.unbindAbandoned(session, id.PacketID)
 		default:
 			delete(l.pins, id.PacketID)
@@ -118,36 +125,36 @@ func (l *packetIDTable) pin(p *qos2Delivery) {
 
 // notifyBound informs the shard of a binding. If the group is gone, only the packet ID
 // remains.
-func (m *fsm) notifyBound(session string, p *qos2Delivery) {
+func (m *Machine) notifyBound(session string, p *qos2Delivery) {
 	g, part := m.groups[p.group], m.parts[p.part]
 	if p.taken || g == nil || part == nil || part.topic != g.topic {
 		p.taken = true
 		return
 	}
 	g.boundCount++
-	m.emit(g.topic.shard, event{kind: evBound, share: g, part: part, n: p.offset, session: session, pin: p.QoS2ID})
+	m.emit(g.topic, Event{Kind: EventBound, Group: g, Partition: part, Offset: p.offset, Session: session, QoS2ID: p.QoS2ID})
 }
 
 // unbind detaches the record from a delivery.
-func (m *fsm) unbind(p *qos2Delivery) {
+func (m *Machine) unbind(p *qos2Delivery) {
 	if p.taken {
 		return
 	}
 	p.taken = true
 	if g, part := m.groups[p.group], m.parts[p.part]; g != nil && part != nil {
 		g.boundCount--
-		m.emit(g.topic.shard, event{kind: evUnbound, share: g, part: part, n: p.offset})
+		m.emit(g.topic, Event{Kind: EventUnbound, Group: g, Partition: part, Offset: p.offset})
 	}
 }
 
 // forget deletes a session's packet ID table and abandons its bound records.
-func (m *fsm) forget(session string) {
+func (m *Machine) forget(session string) {
 	l := m.packetIDs[session]
 	if l == nil {
 		return
 	}
 	delete(m.packetIDs, session)
-	var held []*shareGroup
+	var held []*ShareGroup
 	for _, packetID := range slices.Sorted(maps.Keys(l.pins)) {
 		p := l.pins[packetID]
 		if g := m.groups[p.group]; g != nil && !p.taken && !slices.Contains(held, g) {
@@ -156,21 +163,21 @@ func (m *fsm) forget(session string) {
 		m.abandon(session, p)
 	}
 	for _, g := range held { // after the records have left the session's holders
-		m.emit(g.topic.shard, event{kind: evForgotten, share: g, session: session})
+		m.emit(g.topic, Event{Kind: EventForgotten, Group: g, Session: session})
 	}
 }
 
 // dropQoS2 ends the QoS 2 deliveries of a deleted group.
-func (m *fsm) dropQoS2(g *shareGroup) {
-	g.deleted.Store(true)
+func (m *Machine) dropQoS2(g *ShareGroup) {
+	g.Deleted.Store(true)
 	if g.boundCount == 0 {
 		return
 	}
 	for name, l := range m.packetIDs {
 		for packetID, p := range l.pins {
 			switch {
-			case p.group != g.id:
-			case isAbandonedName(name):
+			case p.group != g.ID:
+			case IsAbandonedName(name):
 				m.unbindAbandoned(name, packetID)
 			default:
 				p.taken, p.group = true, 0
@@ -182,10 +189,9 @@ func (m *fsm) dropQoS2(g *shareGroup) {
 
 // QoS2Deliveries returns a session's outbound deliveries in order. It does not wait for
 // in-flight changes.
-func (g *Group) QoS2Deliveries(session string) []kernel.QoS2Delivery {
-	m := g.fsm
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
+	m.Lock()
+	defer m.Unlock()
 	l := m.packetIDs[session]
 	if l == nil {
 		return nil
@@ -195,7 +201,7 @@ func (g *Group) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 	for i, p := range list {
 		out[i] = kernel.QoS2Delivery{QoS2ID: p.QoS2ID, Received: p.taken, Offset: p.offset}
 		if g, part := m.groups[p.group], m.parts[p.part]; g != nil && part != nil {
-			out[i].Group, out[i].Partition = g.spec.Address, part.index
+			out[i].Group, out[i].Partition = g.spec.Address, part.Index
 		} else {
 			out[i].Received = true
 		}
@@ -229,7 +235,7 @@ func (ls packetIDTables) appendQoS2(b []byte) []byte {
 }
 
 // decodeQoS2 reads the outbound deliveries, after the groups, and informs the shards.
-func (m *fsm) decodeQoS2(d *entry.Decoder) {
+func (m *Machine) decodeQoS2(d *entry.Decoder) {
 	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
 		session := d.String()
 		l := m.packetIDs.of(session)
@@ -241,7 +247,7 @@ func (m *fsm) decodeQoS2(d *entry.Decoder) {
 			if d.Err == nil {
 				l.pin(p)
 				m.notifyBound(session, p)
-				if p.taken && isAbandonedName(session) {
+				if p.taken && IsAbandonedName(session) {
 					m.unbindAbandoned(session, p.PacketID)
 				}
 			}
@@ -249,67 +255,44 @@ func (m *fsm) decodeQoS2(d *entry.Decoder) {
 	}
 }
 
-// packetIDTable holds a session's QoS 2 packet IDs: inbound ones awaiting PUBREL and
-// outbound ones in flight. It is replicated state, so every replica detects the same
-// duplicates.
-type packetIDTable struct {
-	epoch    uint64                   // the attachment that may change the table
-	sequence uint64                   // of its last SessionUpdate
-	used     map[uint16]uint64        // see SessionState.PacketIDs
-	pins     map[uint16]*qos2Delivery // by packet ID
-}
-
-// packetIDTables maps session names to their tables. A table lasts until its session is
-// deleted.
-type packetIDTables map[string]*packetIDTable
-
-// epoch returns 0 for a missing session, which fences every attachment.
-func (ls packetIDTables) epoch(session string) uint64 {
-	if l := ls[session]; l != nil {
-		return l.epoch
+// abandon moves an ended delivery that still has a record to its abandonedName.
+func (m *Machine) abandon(session string, p *qos2Delivery) {
+	g, part := m.groups[p.group], m.parts[p.part]
+	if p.taken || g == nil || part == nil {
+		return
 	}
-	return 0
+	m.unbind(p)
+	o := &qos2Delivery{QoS2ID: p.QoS2ID, group: p.group, part: p.part, offset: p.offset}
+	name := abandonedName(session, m.index)
+	m.packetIDs.of(name).pin(o)
+	m.notifyBound(name, o)
 }
 
-func (ls packetIDTables) of(session string) *packetIDTable {
-	l := ls[session]
-	if l == nil {
-		l = &packetIDTable{}
-		ls[session] = l
-	}
-	return l
-}
-
-// appendTo encodes all, by session.
-func (ls packetIDTables) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(ls)))
-	for _, session := range slices.Sorted(maps.Keys(ls)) {
-		b = ls[session].appendTo(entry.AppendString(b, session))
-	}
-	return b
-}
-
-func (l *packetIDTable) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(b, l.epoch), l.sequence)
-	b = binary.AppendUvarint(b, uint64(len(l.used)))
-	for _, packetID := range slices.Sorted(maps.Keys(l.used)) {
-		b = binary.AppendUvarint(b, uint64(packetID))
-		b = binary.AppendUvarint(b, l.used[packetID])
-	}
-	return b
-}
-
-func (ls packetIDTables) decode(d *entry.Decoder) {
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		l := ls.of(d.String())
-		l.decode(d)
+// unbindAbandoned ends an abandoned delivery.
+func (m *Machine) unbindAbandoned(name string, packetID uint16) {
+	l := m.packetIDs[name]
+	m.unbind(l.pins[packetID])
+	delete(l.pins, packetID)
+	if len(l.pins) == 0 {
+		delete(m.packetIDs, name)
 	}
 }
 
-func (l *packetIDTable) decode(d *entry.Decoder) {
-	l.epoch, l.sequence = d.Uvarint(), d.Uvarint()
-	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
-		packetID := d.PacketID()
-		l.use(packetID, d.Uvarint())
-	}
+// A record bound to a session may have reached the client, so it is rejected rather than
+// redelivered when the session ends (MQTT-4.8.2-5). Until that is logged it stays bound
+// under a reserved name, so that no crash or new leader delivers it.
+
+// abandonedName returns the reserved session name for deliveries abandoned in a log
+// entry. Real session names start with a tenant.
+func abandonedName(session string, index uint64) string {
+	return fmt.Sprintf("\x00%d\x00%s", index, session)
+}
+
+// IsAbandonedName reports whether name is reserved for abandoned deliveries.
+func IsAbandonedName(name string) bool { return strings.HasPrefix(name, "\x00") }
+
+// AbandonedSession returns the original session of an abandonedName.
+func AbandonedSession(name string) string {
+	_, session, _ := strings.Cut(name[1:], "\x00")
+	return session
 }

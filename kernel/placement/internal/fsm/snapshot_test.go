@@ -1,4 +1,4 @@
-package placement
+package fsm
 
 import (
 	"bytes"
@@ -12,22 +12,22 @@ import (
 // TestSnapshotIsImmutable checks that entries applied after a snapshot do not change its
 // encoding.
 func TestSnapshotIsImmutable(t *testing.T) {
-	s := newStepped(t)
+	m := newTestMachine()
 	age := kernel.Retention{Age: time.Hour}
 	for i := range 5 {
-		s.command(t, createPartitionsCommand(topicN(byte(i+1)), []PartitionSpec{{Retention: age}, {Index: 1}}, 1))
+		mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: byte(i + 1)}, []PartitionSpec{{Retention: age}, {Index: 1}}, 1))
 		for k := range i {
 			a := kernel.GroupAddress{Tenant: "t", Group: fmt.Sprint("g", k)}
-			s.command(t, createGroupCommand(GroupSpec{Topic: topicN(byte(i + 1)), Address: a, Owner: k%2 == 0}, 1))
+			mustApply(t, m, CreateGroupCommand(GroupSpec{Topic: kernel.TopicID{15: byte(i + 1)}, Address: a, Owner: k%2 == 0}, 1))
 		}
 	}
-	want := s.fsm.appendTo(nil)
-	f := s.fsm.snapshot()
-	for id := range s.fsm.groups {
-		s.command(t, setOwnerCommand(id, false))
+	want := m.Snapshot().AppendTo(nil)
+	f := m.Snapshot()
+	for id := range m.groups {
+		mustApply(t, m, SetOwnerCommand(id, false))
 	}
-	s.command(t, createPartitionsCommand(topicN(9), []PartitionSpec{{}}, 1))
-	if bytes.Equal(want, s.fsm.appendTo(nil)) {
+	mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: 9}, []PartitionSpec{{}}, 1))
+	if bytes.Equal(want, m.Snapshot().AppendTo(nil)) {
 		t.Fatal("setup: the commands did not change the FSM")
 	}
 	for range 2 { // a checkpoint may be retried

@@ -1,15 +1,12 @@
-package placement
+package fsm
 
 import (
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestTimeIndex compares the index with the true append times under steady
@@ -25,7 +22,7 @@ func TestTimeIndex(t *testing.T) {
 		"retention": {retentionScale(10 * time.Second), 32},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var x timeIndex
+			var x TimeIndex
 			var times []int64
 			rng, now := rand.New(rand.NewPCG(1, 2)), int64(1)
 			x.reset(now)
@@ -36,7 +33,7 @@ func TestTimeIndex(t *testing.T) {
 				x.append(now, offset, tc.scale)
 				times = append(times, now)
 				for _, age := range []int64{tc.scale.shortest, tc.scale.longest} {
-					below := min(x.before(now-age), offset+1)
+					below := min(x.Before(now-age), offset+1)
 					if below > 0 && now-times[below-1] < age {
 						t.Fatalf("record %d expired at age %d, want at least %d", below-1, now-times[below-1], age)
 					}
@@ -46,48 +43,16 @@ func TestTimeIndex(t *testing.T) {
 					if got, want := now-times[below], age+age/tc.fraction; got > want {
 						t.Fatalf("record %d is kept at age %d, want at most %d", below, got, want)
 					}
-					if got, want := x.at(below), max(times[below], now-age+1); got < want {
+					if got, want := x.At(below), max(times[below], now-age+1); got < want {
 						t.Fatalf("time of record %d = %d, want at least %d", below, got, want)
 					}
 				}
 			}
-			var back timeIndex
+			var back TimeIndex
 			d := &entry.Decoder{B: x.appendTo(nil)}
 			if back.decode(d, tc.scale.marks); d.Err != nil || len(d.B) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
 				t.Errorf("decoded index differs from the encoded one (error %v)", d.Err)
 			}
 		})
-	}
-}
-
-// TestTTLCountsFromAppend: idle time before a publish does not count towards its
-// TTL, in a new or an emptied queue, with or without restarts.
-func TestTTLCountsFromAppend(t *testing.T) {
-	for _, restart := range []bool{false, true} {
-		var elapsed atomic.Int64
-		n := newNode(t, vfstest.NewMem(), "data")
-		n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
-		g := n.open()
-		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }))
-		after := func(d time.Duration, want int64) {
-			t.Helper()
-			if elapsed.Add(int64(d)); restart {
-				n.close(g)
-				g = n.open()
-			}
-			m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-			defer m.Leave()
-			take(t, m, 0)
-			if ready, _, _ := g.Count(id); ready != want {
-				t.Fatalf("restart %v, at %v: %d ready, want %d", restart, time.Duration(elapsed.Load()), ready, want)
-			}
-		}
-		for i := range uint64(2) {
-			after(2*time.Hour, 0)
-			publish(t, g, g.Targets(part), i, i+1)
-			after(time.Hour-time.Millisecond, 1)
-			after(time.Millisecond, 0)
-		}
-		n.close(g)
 	}
 }

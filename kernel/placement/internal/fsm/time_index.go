@@ -1,4 +1,4 @@
-package placement
+package fsm
 
 import (
 	"encoding/binary"
@@ -11,13 +11,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// timeIndex maps the offsets of a partition to their append times, taken from
+// TimeIndex maps the offsets of a partition to their append times, taken from
 // the log entries, in bounded memory. Neighbouring records share the time of the
 // newest of them, so a record may look younger than it is but never older:
 // nothing expires early. Times are Unix milliseconds.
 //
 // The state machine writes the index and a shard reads it.
-type timeIndex struct {
+type TimeIndex struct {
 	mu    sync.Mutex
 	marks []timeMark // ascending in time and offset
 	last  int64      // every record was appended at or before this time
@@ -29,7 +29,7 @@ type timeMark struct {
 	offset int64
 }
 
-// timeScale sets the precision of a timeIndex. With a single age, a record looks
+// timeScale sets the precision of a TimeIndex. With a single age, a record looks
 // younger by less than age/(marks/2).
 type timeScale struct {
 	shortest, longest int64 // range of ages that will be queried, in ms
@@ -50,7 +50,7 @@ func retentionScale(age time.Duration) timeScale {
 func (s timeScale) step() int64 { return s.shortest/int64(s.marks/2) + 1 }
 
 // reset treats all existing records as appended at now.
-func (x *timeIndex) reset(now int64) {
+func (x *TimeIndex) reset(now int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.marks, x.last = nil, now
@@ -58,7 +58,7 @@ func (x *timeIndex) reset(now int64) {
 
 // append notes that the records from offset on are appended at now. It must be
 // called before they become readable.
-func (x *timeIndex) append(now, offset int64, s timeScale) {
+func (x *TimeIndex) append(now, offset int64, s timeScale) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if step := s.step(); offset > 0 && now/step != x.last/step {
@@ -73,7 +73,7 @@ func (x *timeIndex) append(now, offset int64, s timeScale) {
 // compact frees at least a quarter of the marks. It first merges those beyond
 // the longest age. If that is not enough, it merges marks that are close together
 // relative to their age, which keeps the relative error similar for all ages.
-func (x *timeIndex) compact(now int64, s timeScale) {
+func (x *TimeIndex) compact(now int64, s timeScale) {
 	x.marks = slices.Delete(x.marks, 0, max(x.firstAfter(now-s.longest)-1, 0))
 	for fraction := int64(s.marks / 2); len(x.marks) > s.marks*3/4; fraction /= 2 {
 		kept, newest := x.marks[:1], len(x.marks)-1
@@ -88,19 +88,19 @@ func (x *timeIndex) compact(now int64, s timeScale) {
 }
 
 // firstAfter returns the index of the first mark later than time. x.mu is held.
-func (x *timeIndex) firstAfter(time int64) int {
+func (x *TimeIndex) firstAfter(time int64) int {
 	return sort.Search(len(x.marks), func(i int) bool { return x.marks[i].time > time })
 }
 
 // firstAbove returns the index of the first mark above offset. x.mu is held.
-func (x *timeIndex) firstAbove(offset int64) int {
+func (x *TimeIndex) firstAbove(offset int64) int {
 	return sort.Search(len(x.marks), func(i int) bool { return x.marks[i].offset > offset })
 }
 
-// before returns the offset below which all records were appended at or before
+// Before returns the offset below which all records were appended at or before
 // time, or MaxInt64 if all were. The answer covers only records that the caller
 // saw before the call.
-func (x *timeIndex) before(time int64) int64 {
+func (x *TimeIndex) Before(time int64) int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.last <= time {
@@ -112,8 +112,8 @@ func (x *timeIndex) before(time int64) int64 {
 	return 0
 }
 
-// at returns the latest time at which the record at offset can have been appended.
-func (x *timeIndex) at(offset int64) int64 {
+// At returns the latest time at which the record at offset can have been appended.
+func (x *TimeIndex) At(offset int64) int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if i := x.firstAbove(offset); i < len(x.marks) {
@@ -123,13 +123,13 @@ func (x *timeIndex) at(offset int64) int64 {
 }
 
 // trim drops the marks of records below start.
-func (x *timeIndex) trim(start int64) {
+func (x *TimeIndex) trim(start int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.marks = slices.Delete(x.marks, 0, x.firstAbove(start))
 }
 
-func (x *timeIndex) appendTo(dst []byte) []byte {
+func (x *TimeIndex) appendTo(dst []byte) []byte {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	dst = binary.AppendVarint(dst, x.last)
@@ -141,7 +141,7 @@ func (x *timeIndex) appendTo(dst []byte) []byte {
 	return dst
 }
 
-func (x *timeIndex) decode(d *entry.Decoder, maxMarks int) {
+func (x *TimeIndex) decode(d *entry.Decoder, maxMarks int) {
 	x.last = d.Varint()
 	for n := d.Int(maxMarks); n > 0 && d.Err == nil; n-- {
 		x.marks = append(x.marks, timeMark{d.Varint(), d.Offset()})
