@@ -123,10 +123,13 @@ type Topic struct {
 	Partitions int32
 	Retention  Retention
 	Config     TopicConfig
-	Location   Location // the data group that stores it
+	Location   Location // the data group that stores it, or partition 0 if Spread is set
 	Internal   bool     // hidden from clients' listings
 	Auto       bool     // created by a subscription; deleted with its last group
 
+	// Spread holds the data group of each partition of a topic with placement=spread, and is
+	// nil for other topics. Such a topic has no share groups, which need a single leader.
+	Spread []uint32
 	// Log is set on a topic that a Kafka client created. A queue declared on it
 	// cannot shorten its retention, or delete it by expiring or auto-deleting.
 	Log bool
@@ -143,6 +146,40 @@ type Topic struct {
 
 // Volatile reports whether the topic's records are only in one process's memory.
 func (t *Topic) Volatile() bool { return t.Location.Process != 0 }
+
+// LocationOf returns the location of a partition, or t.Location if the partition does not exist.
+func (t *Topic) LocationOf(partition int32) Location {
+	if partition >= 0 && int(partition) < len(t.Spread) {
+		return Location{Group: t.Spread[partition]}
+	}
+	return t.Location
+}
+
+// Locations returns the distinct locations of the topic's partitions, starting with t.Location.
+func (t *Topic) Locations() []Location {
+	list := []Location{t.Location}
+	for _, group := range t.Spread {
+		if l := (Location{Group: group}); !slices.Contains(list, l) {
+			list = append(list, l)
+		}
+	}
+	return list
+}
+
+// StoredAt reports whether l stores a partition of the topic.
+func (t *Topic) StoredAt(l Location) bool {
+	return l == t.Location || slices.Contains(t.Spread, l.Group)
+}
+
+// PartitionsAt returns the partitions that l stores, in ascending order.
+func (t *Topic) PartitionsAt(l Location) (indexes []int32) {
+	for i := range t.Partitions {
+		if t.LocationOf(i) == l {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
 
 // Visible reports whether other connections and protocols may reach the topic
 // by its name.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"reflect"
 	"strconv"
 	"testing"
@@ -67,6 +68,28 @@ func TestTopics(t *testing.T) {
 	if s.Revision() != 4 {
 		t.Errorf("revision = %d, want 4", s.Revision())
 	}
+}
+
+func TestSpreadTopicIsIndexedInEachGroup(t *testing.T) {
+	check := func(s *State, want string) {
+		t.Helper()
+		got := ""
+		for group := uint32(1); group <= 3; group++ {
+			topics := 0
+			s.TopicsAt(kernel.Location{Group: group}, func(*kernel.Topic) { topics++ })
+			got += fmt.Sprintf("%d/%d ", topics, s.PartitionCount(group))
+		}
+		if got != want {
+			t.Errorf("topics/partitions by data group = %q, want %q", got, want)
+		}
+	}
+	topic := kernel.Topic{ID: kernel.TopicID{1}, Tenant: "/", Name: "t", Partitions: 2, Location: kernel.Location{Group: 2}, Spread: []uint32{2, 1}}
+	s := apply(t, &State{}, PutTopic{topic})
+	check(s, "1/1 1/1 0/0 ")
+	topic.Partitions, topic.Spread = 4, []uint32{2, 1, 3, 2}
+	s = apply(t, s, PutTopic{topic})
+	check(s, "1/1 1/2 1/1 ")
+	check(apply(t, s, DropTopic{topic.ID}), "0/0 0/0 0/0 ")
 }
 
 func TestBindings(t *testing.T) {
@@ -220,6 +243,8 @@ func ops(t *rapid.T) []Op {
 			}
 			if rapid.Bool().Draw(t, "volatile") {
 				top.Location = kernel.Location{Process: 1}
+			} else if rapid.Bool().Draw(t, "spread") {
+				top.Spread = []uint32{2, 1, 2}
 			}
 			return PutTopic{top}
 		case 4:

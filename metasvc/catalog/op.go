@@ -159,19 +159,18 @@ func (op PutTopic) apply(s *State, res *Result) error {
 func (s *State) putTopic(e *topicEntry) {
 	s.topics = s.topics.Put(string(e.ID[:]), e)
 	s.names = s.names.Put(topicKey(e.Tenant, e.Kind, e.Name), e.Topic)
-	s.located = s.located.Put(locationKey(e.Location)+string(e.ID[:]), e.Topic)
-	s.count(e.Topic, 1)
+	for _, l := range e.Locations() {
+		s.located = s.located.Put(locationKey(l)+string(e.ID[:]), e.Topic)
+		add(&s.partitions, locationKey(l), len(e.PartitionsAt(l)))
+	}
 }
 
 func (s *State) unindex(t *kernel.Topic) {
 	s.names = s.names.Delete(topicKey(t.Tenant, t.Kind, t.Name))
-	s.located = s.located.Delete(locationKey(t.Location) + string(t.ID[:]))
-	s.count(t, -1)
-}
-
-// count adds a topic to the totals, or subtracts it if sign is -1.
-func (s *State) count(t *kernel.Topic, sign int) {
-	add(&s.partitions, locationKey(t.Location), sign*int(t.Partitions))
+	for _, l := range t.Locations() {
+		s.located = s.located.Delete(locationKey(l) + string(t.ID[:]))
+		add(&s.partitions, locationKey(l), -len(t.PartitionsAt(l)))
+	}
 }
 
 // add changes a counter. Counters of 0 are not stored.

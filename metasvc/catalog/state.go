@@ -113,7 +113,7 @@ func (s *State) TopicCreated(id kernel.TopicID) uint64 {
 	return 0
 }
 
-// TopicsAt calls fn for the topics that a data group or process stores, by UUID.
+// TopicsAt calls fn for the topics of which a data group or process stores partitions, by UUID.
 func (s *State) TopicsAt(l kernel.Location, fn func(*kernel.Topic)) {
 	each(s.located, locationKey(l), fn)
 }

@@ -1160,6 +1160,7 @@ type Topic struct {
 	Isolated      bool                   `protobuf:"varint,13,opt,name=isolated,proto3" json:"isolated,omitempty"`
 	Queue         *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
 	ExpiresAt     int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
+	Spread        []uint32               `protobuf:"varint,16,rep,packed,name=spread,proto3" json:"spread,omitempty"`                 // the data group of each partition; empty if all are in data_group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1297,6 +1298,13 @@ func (x *Topic) GetExpiresAt() int64 {
 		return x.ExpiresAt
 	}
 	return 0
+}
+
+func (x *Topic) GetSpread() []uint32 {
+	if x != nil {
+		return x.Spread
+	}
+	return nil
 }
 
 type Retention struct {
@@ -2688,7 +2696,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vto_exchange\x18\x04 \x01(\bR\n" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
-	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xc5\x03\n" +
+	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xdd\x03\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -2709,7 +2717,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bisolated\x18\r \x01(\bR\bisolated\x12,\n" +
 	"\x05queue\x18\x0e \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12\x1d\n" +
 	"\n" +
-	"expires_at\x18\x0f \x01(\x03R\texpiresAt\"\x7f\n" +
+	"expires_at\x18\x0f \x01(\x03R\texpiresAt\x12\x16\n" +
+	"\x06spread\x18\x10 \x03(\rR\x06spread\"\x7f\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
