@@ -215,7 +215,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 		c.t.Fatal(err)
 	}
 	batch := store.NewBatch(placement.VolatileTerm)
-	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, kernel.Retention{}, 1)
+	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, []int32{0}, kernel.Retention{}, 1)
 	batch.CreateGroup(placement.GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
 	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)

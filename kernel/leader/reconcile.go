@@ -307,7 +307,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		c.batch.SetRetention(id, retention, max(revision, stored.Revision))
 	}
 	if len(stored.Partitions) < int(topic.Partitions) {
-		c.batch.CreatePartitions(topic, retention, revision)
+		c.batch.CreatePartitions(topic, topic.PartitionsAt(l.location), retention, revision)
 	}
 	if !c.all {
 		slices.Sort(c.groups)
