@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
-// readableLog returns the location of a topic that the user may read as a log.
+// readableLog returns the location of a partition that the user may read as a log.
 func (c *Conn) readableLog(id kernel.TopicID, partition int32) (kernel.Location, error) {
 	t, err := c.FindTopicByID(id)
 	if err != nil {
@@ -22,7 +22,7 @@ func (c *Conn) readableLog(id kernel.TopicID, partition int32) (kernel.Location,
 	if partition < 0 || partition >= t.Partitions {
 		return kernel.Location{}, kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "partition %d does not exist", partition)
 	}
-	return t.Location, nil
+	return t.LocationOf(partition), nil
 }
 
 // ReadLogs is datagroup.Client.Fetch with permission checks. It sets the locations, Revision and
@@ -98,10 +98,10 @@ func (c *Conn) offsetsAt(ctx context.Context, t *kernel.Topic, at kernel.Positio
 }
 
 // PartitionUsage returns a partition's start offset and its size in bytes in this node's replica,
-// which may lag the leader. ok is false if the node has no replica of the topic's data group. A
-// partition that the replica has not created yet is empty.
+// which may lag the leader. ok is false if the node has no replica of the partition's data group.
+// A partition that the replica has not created yet is empty.
 func (b *Broker) PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool) {
-	store, ok := b.Node.Replica(t.Location.Group)
+	store, ok := b.Node.Replica(t.LocationOf(index).Group)
 	if ok {
 		start, bytes, _ = store.PartitionUsage(t.ID, index)
 	}

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"slices"
@@ -117,7 +118,7 @@ func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 		if !ok {
 			t, ok = before.TopicByID(id)
 		}
-		if !ok || t.Location != l.location {
+		if !ok || !t.StoredAt(l.location) {
 			return
 		}
 		l.generation.Add(1)
@@ -291,7 +292,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 	revision := state.Revision()
 	stored, exists := l.store.Topic(id)
 	topic, ok := state.TopicByID(id)
-	if !ok || topic.Location != l.location {
+	if !ok || !topic.StoredAt(l.location) {
 		if exists {
 			c.needs = stored.Revision
 			c.batch.DropTopic(id, revision)
@@ -306,8 +307,8 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		c.needs = stored.Revision
 		c.batch.SetRetention(id, retention, max(revision, stored.Revision))
 	}
-	if len(stored.Partitions) < int(topic.Partitions) {
-		c.batch.CreatePartitions(topic, topic.PartitionsAt(l.location), retention, revision)
+	if missing := missingPartitions(topic.PartitionsAt(l.location), stored); len(missing) > 0 {
+		c.batch.CreatePartitions(topic, missing, retention, revision)
 	}
 	if !c.all {
 		slices.Sort(c.groups)
@@ -324,6 +325,15 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 			l.compareGroup(revision, topic, info.Spec.Address.Group, nil, c)
 		}
 	}
+}
+
+// missingPartitions removes the stored partitions from indexes. Counting them is not enough: after
+// a recovery has rolled the catalog back, a spread topic may grow into other groups than before.
+func missingPartitions(indexes []int32, stored placement.TopicInfo) []int32 {
+	return slices.DeleteFunc(indexes, func(index int32) bool {
+		_, ok := slices.BinarySearchFunc(stored.Partitions, index, func(p placement.PartitionInfo, index int32) int { return cmp.Compare(p.Index, index) })
+		return ok
+	})
 }
 
 // compareGroup is compareTopic for a share group. spec is nil if the catalog does not have it.

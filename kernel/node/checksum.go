@@ -31,7 +31,7 @@ func (n *Node) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) 
 		}
 		out = append(out, checksumOf(r.ID, &kernel.Topic{}, 0, state))
 		for _, t := range topics {
-			if t.Location.Group != r.ID {
+			if !t.StoredAt(kernel.Location{Group: r.ID}) {
 				continue
 			}
 			for _, id := range slices.Sorted(maps.Keys(r.Store.Ends(t.ID))) {

@@ -108,9 +108,10 @@ func (p *Publisher) resolvePartition(table *route.Table, name string, part datag
 		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
 	}
 	m := table.Subscribers(topic.Name, p.client.Sender())
-	to := &logRoute{topic: topic, target: p.s.newTarget(topic.Location, table.Revision(), part), live: m.Live, identified: table.RecordsIdentity(topic.Name)}
+	loc := topic.LocationOf(part.Index)
+	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, identified: table.RecordsIdentity(topic.Name)}
 	for _, linked := range p.s.targets(table.Revision(), m.Topics, nil) { // at most one
-		if linked.location == topic.Location {
+		if linked.location == loc {
 			to.target.set.Partitions = append(to.target.set.Partitions, linked.set.Partitions...)
 		} else {
 			to.copy = &linked

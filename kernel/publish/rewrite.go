@@ -29,7 +29,7 @@ func (s *Service) compileFor(c *topology.Client, table *route.Table, m route.Mat
 	})
 	to := s.compile(table, m, key, name)
 	to.matched += len(m.Options)
-	to.spread = m.Topics // not nil, so that targetsOf honors a key that the publisher set
+	to.partitioned = m.Topics // not nil, so that targetsOf honors a key that the publisher set
 	for _, o := range m.Options {
 		to.rewrites = append(to.rewrites, newRewrite(c, o, name))
 	}

@@ -18,12 +18,12 @@ import (
 type resolvedRoute struct {
 	targets      []target  // one per data group
 	delayed      []target  // one per delayed exchange; only in dynamic results
-	rewrites     []rewrite // their topics are in targets but not in spread
+	rewrites     []rewrite // their topics are in targets but not in partitioned
 	live         []*route.Subscription
 	key          string // routing key or topic name
 	name         string // topic name that live subscribers see
 	matched      int
-	spread       []*route.Topic // all topics, if any has several partitions; nil else
+	partitioned  []*route.Topic // all topics, if any has several partitions; nil else
 	reliableLink bool           // see live.HasReliableLink
 	dynamic      bool           // it depends on the whole message, see Publisher.dynamic
 	noQueue      bool           // to the default exchange, and no queue has that name
@@ -35,8 +35,8 @@ type resolvedRoute struct {
 // targetsOf returns the appends that store r.
 func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record) []target {
 	targets := to.targets
-	if to.spread != nil && string(r.Key) != to.key {
-		targets = s.appendRewrites(to.revision, s.targets(to.revision, to.spread, r.Key), to.rewrites, r.Key)
+	if to.partitioned != nil && string(r.Key) != to.key {
+		targets = s.appendRewrites(to.revision, s.targets(to.revision, to.partitioned, r.Key), to.rewrites, r.Key)
 	}
 	if to.delayed != nil {
 		return slices.Concat(targets, to.delayed)
@@ -52,7 +52,7 @@ func (s *Service) compile(table *route.Table, m route.Match, key, name string) *
 	p.targets = s.targets(p.revision, m.Topics, []byte(key))
 	for _, t := range m.Topics {
 		if t.Partitions > 1 {
-			p.spread = m.Topics
+			p.partitioned = m.Topics
 		}
 	}
 	return p
@@ -256,7 +256,7 @@ func (d *dynamic) resolve(table *route.Table, exchange, key string) *resolvedRou
 	}
 	if len(m.Options) > 0 && d.client != nil {
 		to := d.s.compileFor(d.client, table, *m, key, d.to.name)
-		d.to.targets, d.to.spread, d.to.rewrites = to.targets, to.spread, to.rewrites
+		d.to.targets, d.to.partitioned, d.to.rewrites = to.targets, to.partitioned, to.rewrites
 		return &d.to
 	}
 	if d.table != table {
@@ -271,9 +271,9 @@ func (d *dynamic) resolve(table *route.Table, exchange, key string) *resolvedRou
 		topics := slices.Clone(m.Topics)
 		*at = dynamicRoute{topics, d.s.compile(table, route.Match{Topics: topics}, "", "")}
 	}
-	d.to.targets, d.to.spread = at.resolved.targets, at.resolved.spread
-	if d.to.spread != nil {
-		d.to.targets = d.s.targets(d.to.revision, d.to.spread, []byte(key))
+	d.to.targets, d.to.partitioned = at.resolved.targets, at.resolved.partitioned
+	if d.to.partitioned != nil {
+		d.to.targets = d.s.targets(d.to.revision, d.to.partitioned, []byte(key))
 	}
 	return &d.to
 }

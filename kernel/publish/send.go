@@ -246,15 +246,17 @@ type target struct {
 	checked uint64 // catalog revision of bounded
 }
 
-// targets returns one target for each data group of the topics, with the in-memory groups last.
-// key selects the partitions as Kafka producers do. The topics existed at revision.
+// targets returns one target for each data group of the partitions that key selects, as it does
+// for Kafka producers. The in-memory groups come last. The topics existed at revision.
 func (s *Service) targets(revision uint64, topics []*route.Topic, key []byte) (list []target) {
 	for _, t := range topics {
-		i := slices.IndexFunc(list, func(to target) bool { return to.location == t.Location })
+		index := int32(choose(key, int(t.Partitions)))
+		loc := t.LocationOf(index)
+		i := slices.IndexFunc(list, func(to target) bool { return to.location == loc })
 		if i < 0 {
-			i, list = len(list), append(list, s.newTarget(t.Location, revision))
+			i, list = len(list), append(list, s.newTarget(loc, revision))
 		}
-		list[i].set.Partitions = append(list[i].set.Partitions, datagroup.Partition{Topic: t.ID, Index: int32(choose(key, int(t.Partitions)))})
+		list[i].set.Partitions = append(list[i].set.Partitions, datagroup.Partition{Topic: t.ID, Index: index})
 	}
 	slices.SortFunc(list, func(a, b target) int {
 		return cmp.Or(cmp.Compare(a.location.Process, b.location.Process), cmp.Compare(a.location.Group, b.location.Group))

@@ -47,7 +47,7 @@ func (b *Browser) Read(ctx context.Context, partition int32, from kernel.Positio
 	if partition < 0 || partition >= b.Partitions() {
 		return 0, kernel.Errorf(kernel.CodeNotFound, "topic", b.topic.Name, "partition %d does not exist", partition)
 	}
-	return b.groups.Browse(ctx, b.topic.Location, datagroup.Partition{Topic: b.topic.ID, Index: partition}, b.revision, from, fn)
+	return b.groups.Browse(ctx, b.topic.LocationOf(partition), datagroup.Partition{Topic: b.topic.ID, Index: partition}, b.revision, from, fn)
 }
 
 // Settled reports for each offset whether the group passed to Browse has settled it. It returns

@@ -110,7 +110,7 @@ func (v *leaderServer) counts(id placement.GroupID, addr kernel.GroupAddress, to
 	}, consumers + readers
 }
 
-// bounds returns the bounds of a topic's partitions. One that is not stored yet is empty.
+// bounds returns the bounds of a topic's partitions. One that this group does not store is empty.
 func (v *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
 	list := make([]*statuspb.Bounds, topic.Partitions)
 	for i := range list {

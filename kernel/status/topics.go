@@ -13,7 +13,7 @@ import (
 type Topic struct {
 	*kernel.Topic
 	Groups int // share groups
-	// Stats is set by MeasureTopics. It is nil if the leader did not answer.
+	// Stats is set by MeasureTopics. It is nil if the leader of any partition did not answer.
 	Stats *statuspb.Topic
 }
 
@@ -49,25 +49,65 @@ func (s *Service) Topic(tenant string, kind kernel.TopicKind, name string) (Topi
 	return Topic{Topic: t, Groups: state.GroupCount(t.ID)}, true
 }
 
+// topicPart is the part of a topic that one location stores.
+type topicPart struct {
+	topic    *Topic
+	location kernel.Location
+	stats    *statuspb.Topic // nil if the leader did not answer
+}
+
 // MeasureTopics sets the Stats of topics, asking their leaders in parallel.
 func (s *Service) MeasureTopics(ctx context.Context, topics []Topic) {
-	askLeaders(topics, func(t *Topic) kernel.Location { return t.Location }, func(loc kernel.Location, topics []*Topic) bool {
-		req := &statuspb.TopicsRequest{Ids: make([][]byte, len(topics))}
-		for i, t := range topics {
-			req.Ids[i], t.Stats = t.ID[:], nil
+	parts := make([]topicPart, 0, len(topics))
+	for i := range topics {
+		for _, loc := range topics[i].Locations() {
+			parts = append(parts, topicPart{topic: &topics[i], location: loc})
+		}
+	}
+	askLeaders(parts, func(p *topicPart) kernel.Location { return p.location }, func(loc kernel.Location, parts []*topicPart) bool {
+		req := &statuspb.TopicsRequest{Ids: make([][]byte, len(parts))}
+		for i, p := range parts {
+			req.Ids[i] = p.topic.ID[:]
 		}
 		resp, err := call(ctx, s, loc, req, s.leaderAt(loc).Topics)
-		if err != nil || len(resp.Topics) != len(topics) {
+		if err != nil || len(resp.Topics) != len(parts) {
 			return false
 		}
-		for i, t := range topics {
-			t.Stats = resp.Topics[i]
+		for i, p := range parts {
+			p.stats = resp.Topics[i]
 		}
 		return true
 	})
+	for i := range parts {
+		parts[i].addToTopic()
+	}
+}
+
+// addToTopic adds the part's figures to its topic's Stats. It must be called in the order of
+// kernel.Topic.Locations.
+func (p *topicPart) addToTopic() {
+	t := p.topic
+	if p.location == t.Location || p.stats == nil {
+		t.Stats = p.stats
+		return
+	}
+	if t.Stats == nil {
+		return
+	}
+	sum := &statuspb.Measure{}
+	sum.Add(t.Stats.Measure)
+	sum.Add(p.stats.Measure)
+	t.Stats.Measure = sum
+	// The leaders report different numbers of partitions while some are being added.
+	for i := range min(len(t.Stats.Partitions), len(p.stats.Partitions)) {
+		if t.LocationOf(int32(i)) == p.location {
+			t.Stats.Partitions[i] = p.stats.Partitions[i]
+		}
+	}
 }
 
 // Backlog measures the records of a partition from an offset on. It may read from disk.
 func (s *Service) Backlog(ctx context.Context, t *kernel.Topic, partition int32, offset int64) (*statuspb.BacklogSize, error) {
-	return call(ctx, s, t.Location, &statuspb.BacklogRequest{Topic: t.ID[:], Partition: partition, Offset: offset}, s.leaderAt(t.Location).Backlog)
+	loc := t.LocationOf(partition)
+	return call(ctx, s, loc, &statuspb.BacklogRequest{Topic: t.ID[:], Partition: partition, Offset: offset}, s.leaderAt(loc).Backlog)
 }
