@@ -12,7 +12,7 @@ import (
 
 // TopicConfig holds the settings that were set explicitly on a topic, by name, with
 // validated values in canonical form. Names and values are those of Kafka's topic
-// configs. A TopicConfig is immutable, and nil if nothing is set.
+// configs, except for Placement. A TopicConfig is immutable, and nil if nothing is set.
 type TopicConfig map[string]string
 
 // Names of the topic settings that have an effect.
@@ -23,6 +23,7 @@ const (
 	MaxMessageBytes    = "max.message.bytes"
 	MinCompactionLagMs = "min.compaction.lag.ms"
 	MinDirtyRatio      = "min.cleanable.dirty.ratio"
+	Placement          = "placement"
 	RetentionBytes     = "retention.bytes"
 	RetentionMs        = "retention.ms"
 	SegmentBytes       = "segment.bytes"
@@ -31,6 +32,12 @@ const (
 	TimestampBeforeMs  = "message.timestamp.before.max.ms"
 	TimestampDiffMs    = "message.timestamp.difference.max.ms"
 	TimestampType      = "message.timestamp.type"
+)
+
+// Values of Placement, which cannot change after a topic is created.
+const (
+	PlacementSingle = "single" // all partitions are in one data group
+	PlacementSpread = "spread" // see Topic.Spread
 )
 
 // SettingType is the type of a setting's value.
@@ -93,6 +100,7 @@ var TopicSettings = []TopicSetting{
 	{Name: MinDirtyRatio, Type: FloatSetting, Default: "0.5"},
 	{Name: MinCompactionLagMs, Type: Int64Setting, Default: "0"},
 	{Name: "min.insync.replicas", Type: Int32Setting, Default: "1", min: 1},
+	{Name: Placement, Type: StringSetting, Default: PlacementSingle, choices: []string{PlacementSingle, PlacementSpread}},
 	{Name: "preallocate", Type: BoolSetting, Default: "false"},
 	{Name: "remote.log.copy.disable", Type: BoolSetting, Default: "false"},
 	{Name: "remote.log.delete.on.disable", Type: BoolSetting, Default: "false"},
@@ -199,7 +207,7 @@ type ConfigChange struct {
 // ConfigUpdate is a set of changes that is applied completely or not at all.
 type ConfigUpdate struct {
 	Changes []ConfigChange
-	// Replace restores the defaults of all settings before the changes are applied.
+	// Replace restores the defaults of all settings but Placement before the changes are applied.
 	Replace bool
 	// ValidateOnly checks the update without storing it.
 	ValidateOnly bool
@@ -281,6 +289,9 @@ func (c TopicConfig) duration(name string) time.Duration {
 
 // Compacts reports whether the cleanup policy includes compaction.
 func (c TopicConfig) Compacts() bool { return strings.Contains(c[CleanupPolicy], "compact") }
+
+// Spreads reports whether the partitions are distributed over the data groups.
+func (c TopicConfig) Spreads() bool { return c[Placement] == PlacementSpread }
 
 // Deletes reports whether the cleanup policy allows deleting the oldest records.
 func (c TopicConfig) Deletes() bool { return strings.Contains(c.Get(CleanupPolicy), "delete") }

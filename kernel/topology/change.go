@@ -2,6 +2,7 @@ package topology
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -130,6 +131,15 @@ func (s *Service) sync(ctx context.Context, loc kernel.Location, topics ...kerne
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	_, _ = s.cfg.Groups.Ops(loc).Sync(ctx, req)
+}
+
+// syncTopic is sync for all leaders of a topic.
+func (s *Service) syncTopic(ctx context.Context, t *kernel.Topic) {
+	var wg sync.WaitGroup
+	for _, loc := range t.Locations() {
+		wg.Go(func() { s.sync(ctx, loc, t.ID) })
+	}
+	wg.Wait()
 }
 
 // shareGroup is a share group with its topic, as of a catalog revision.

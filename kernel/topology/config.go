@@ -36,9 +36,13 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 	return c.changeTopic(name, "topic.configure", func(t *kernel.Topic) (*kernel.Topic, error) {
 		config := t.Config
 		if update.Replace {
-			config = nil
+			config = maps.Clone(config)
+			maps.DeleteFunc(config, func(name, _ string) bool { return name != kernel.Placement })
 		}
 		config, err := config.With(update.Changes)
+		if err == nil && config.Spreads() != t.Config.Spreads() {
+			err = kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement, "%s cannot be changed after the topic is created", kernel.Placement)
+		}
 		if err != nil || update.ValidateOnly || maps.Equal(config, t.Config) {
 			return nil, err
 		}

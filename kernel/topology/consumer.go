@@ -67,6 +67,9 @@ func subscriptionGroup(addr kernel.GroupAddress, fromStart bool) catalog.Group {
 // a provisional topic.
 func (c *Client) prepareJoin(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions) (shareGroup, error) {
 	g, err := c.group(addr.Topic, addr)
+	if err := checkShareable(g.topic); err != nil {
+		return g, err
+	}
 	create := opt.Create && kernel.CodeOf(err) == kernel.CodeNotFound
 	if !create && (err != nil || g.topic.ExpiresAt.IsZero()) {
 		return g, err

@@ -173,6 +173,9 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if t.Internal {
 		return locked(t.Tenant, q.Name)
 	}
+	if err := checkShareable(t); err != nil {
+		return err
+	}
 	if t.ExpiresAt.IsZero() {
 		current := &kernel.Queue{Durable: !t.Volatile(), Type: q.Type, AutoDelete: q.AutoDelete, Arguments: q.Arguments}
 		if err := c.sameQueue(q, current); err != nil {

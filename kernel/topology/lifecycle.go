@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"strings"
@@ -113,7 +114,7 @@ func (ch *change) checkDisk(t *kernel.Topic) error {
 
 // createGroup adds a share group to an existing topic.
 func (ch *change) createGroup(t *kernel.Topic, g catalog.Group) error {
-	if err := ch.checkDisk(t); err != nil {
+	if err := cmp.Or(checkShareable(t), ch.checkDisk(t)); err != nil {
 		return err
 	}
 	g.Topic = t.ID

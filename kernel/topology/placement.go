@@ -1,6 +1,9 @@
 package topology
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -18,14 +21,17 @@ type placer struct {
 	pending map[*kernel.Topic]struct{}
 }
 
-// place puts a topic on the ready data group with the fewest partitions.
+// place puts a topic on the ready data group with the fewest partitions. Of a spread topic it
+// puts only partition 0 there.
 func (p *placer) place(s *catalog.State, t *kernel.Topic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pending := make(map[uint32]int)
 	for other := range p.pending {
 		if _, committed := s.TopicByID(other.ID); !committed {
-			pending[other.Location.Group] += int(other.Partitions)
+			for i := range other.Partitions {
+				pending[other.LocationOf(i).Group]++
+			}
 		}
 	}
 	fewest := -1
@@ -34,10 +40,44 @@ func (p *placer) place(s *catalog.State, t *kernel.Topic) {
 			fewest, t.Location.Group = n, g.ID
 		}
 	})
+	if t.Config.Spreads() {
+		t.Spread = spread(s, []uint32{cmp.Or(t.Location.Group, catalog.FirstDataGroup)}, t.Partitions)
+	}
 	if p.pending == nil {
 		p.pending = make(map[*kernel.Topic]struct{})
 	}
 	p.pending[t] = struct{}{}
+}
+
+// spread returns a copy of groups, a kernel.Topic.Spread, extended to count partitions. Each new
+// one goes to the ready data group with the fewest partitions of this topic, and then of all topics.
+func spread(s *catalog.State, groups []uint32, count int32) []uint32 {
+	own, total := make(map[uint32]int), make(map[uint32]int)
+	for _, id := range groups {
+		own[id]++
+	}
+	s.DataGroups(func(g *catalog.DataGroup) {
+		if g.Ready || own[g.ID] > 0 {
+			total[g.ID] = s.PartitionCount(g.ID)
+		}
+	})
+	ready := slices.Sorted(maps.Keys(total))
+	groups = slices.Clone(groups)
+	for len(groups) < int(count) {
+		id := slices.MinFunc(ready, func(a, b uint32) int { return cmp.Or(own[a]-own[b], total[a]-total[b]) })
+		own[id]++
+		groups = append(groups, id)
+	}
+	return groups
+}
+
+// checkShareable returns CodeInvalid if t, which may be nil, cannot have share groups.
+func checkShareable(t *kernel.Topic) error {
+	if t == nil || t.Spread == nil {
+		return nil
+	}
+	return kernel.Errorf(kernel.CodeInvalid, "topic", t.Name,
+		"topic '%s' has %s=%s, but queues, share groups and routes need all partitions in one data group", t.Name, kernel.Placement, kernel.PlacementSpread)
 }
 
 // release stops counting topics that were committed or abandoned.
@@ -57,6 +97,9 @@ func (ch *change) locate(t *kernel.Topic) error {
 	switch q := t.Queue; {
 	case t.Kind != kernel.Plain:
 		t.Location = ch.tenant.Home()
+		return nil
+	case t.Config.Spreads():
+		ch.s.placer.place(ch.state, t)
 		return nil
 	case q != nil && q.Exclusive:
 		t.Location.Process = q.Owner.Process()

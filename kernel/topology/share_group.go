@@ -60,7 +60,7 @@ func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.Topi
 	addr, _ = view.ExistingGroup(s, kernel.GroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.GroupAddress) bool {
 		return a.Kind != kernel.Filter && c.AllowTopic(a.Kind, a.Topic) == nil
 	})
-	return addr, cmp.Or(c.AllowGroup(addr), c.checkOwner(t))
+	return addr, cmp.Or(c.AllowGroup(addr), c.checkOwner(t), checkShareable(t))
 }
 
 // openShareGroup returns a group after creating it or updating its delivery limit. Heartbeats
@@ -108,7 +108,8 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 }
 
 // OpenShareGroup creates a share group unless it exists. Errors: CodeInvalidName,
-// CodeAccessRefused, CodeNotFound (topic), CodeNotAllowed (too many groups), CodePressure.
+// CodeAccessRefused, CodeNotFound (topic), CodeNotAllowed (too many groups), CodePressure,
+// CodeInvalid (the topic is spread).
 func (c *Client) OpenShareGroup(spec ShareGroupSpec) error {
 	return c.call(func(ctx context.Context) error {
 		_, err := c.openShareGroup(ctx, spec, false)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -23,7 +24,7 @@ type TopicSpec struct {
 }
 
 // CreateTopic creates a topic. Errors: CodeExists, CodeInvalidName, CodeInvalid,
-// CodeAccessRefused, CodeLimit.
+// CodeAccessRefused, CodeLimit, CodePrecondition (a policy names a data group for a spread topic).
 func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic, err error) {
 	if err := cmp.Or(kernel.CheckNewTopicName(spec.Name), c.Allow(kernel.Configure, KindTopic, spec.Name)); err != nil {
 		return nil, err
@@ -36,12 +37,17 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 			return kernel.Errorf(kernel.CodeExists, "topic", spec.Name, "the topic exists")
 		}
 		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: c.Isolates(spec.Name)}
+		// An operator imports definitions, in which the policy may be newer than the topic.
+		if id, _ := ch.requestedGroup(t); id != 0 && t.Config.Spreads() && !c.operator {
+			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
+				"%s=%s conflicts with a policy that sets %s=%d", kernel.Placement, kernel.PlacementSpread, policy.DataGroup, id)
+		}
 		return ch.createTopic(t)
 	})
 	if err != nil {
 		return nil, err
 	}
-	c.s.sync(c.s.ctx, t.Location, t.ID)
+	c.s.syncTopic(c.s.ctx, t)
 	return t, nil
 }
 
@@ -86,7 +92,7 @@ func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kerne
 		return err
 	}
 	if err == nil {
-		c.s.sync(c.s.ctx, next.Location, next.ID)
+		c.s.syncTopic(c.s.ctx, next)
 	}
 	return c.Audited(action, name, err)
 }
@@ -108,7 +114,9 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 			return nil, nil
 		}
 		next := *t
-		next.Partitions = count
+		if next.Partitions = count; t.Spread != nil {
+			next.Spread = spread(c.s.view.State(), t.Spread, count)
+		}
 		return &next, nil
 	})
 }
@@ -138,7 +146,7 @@ func (c *Client) DeleteTopic(_ context.Context, name string) error {
 			return checkUnowned(ch.state, t, closed, true)
 		})
 		if err == nil {
-			c.s.sync(ctx, t.Location, t.ID)
+			c.s.syncTopic(ctx, t)
 		}
 		if err == errClosed {
 			return err
@@ -213,7 +221,7 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 	if !t.Config.Deletes() {
 		return 0, kernel.Errorf(kernel.CodeNotAllowed, "topic", t.Name, "%s does not include delete", kernel.CleanupPolicy)
 	}
-	resp, err := c.s.cfg.Groups.Ops(t.Location).DeleteRecords(ctx, &datagrouppb.DeleteRecordsRequest{
+	resp, err := c.s.cfg.Groups.Ops(t.LocationOf(partition)).DeleteRecords(ctx, &datagrouppb.DeleteRecordsRequest{
 		Partition: &datagrouppb.TopicPartition{Topic: id[:], Index: partition}, Revision: c.s.view.State().Revision(), Offset: offset,
 	}, rpc.Once)
 	return resp.GetStart(), c.Audited("topic.delete_records", t.Name, err)

@@ -96,7 +96,7 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 		qp := &q.Partitions[i]
 		p := fetchPart{index: qp.Partition, code: code, read: -1, start: -1, end: -1}
 		if p.code == 0 {
-			p.code = f.conn.srv.checkEpoch(t, qp.CurrentLeaderEpoch)
+			p.code = f.conn.srv.checkEpoch(t, qp.Partition, qp.CurrentLeaderEpoch)
 		}
 		if p.code == 0 {
 			p.read = len(f.read.Parts)

@@ -53,7 +53,7 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			if code != 0 {
 				continue
 			}
-			if rp.ErrorCode = c.srv.checkEpoch(t, q.CurrentLeaderEpoch); rp.ErrorCode != 0 {
+			if rp.ErrorCode = c.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch); rp.ErrorCode != 0 {
 				continue
 			}
 			if named[topicPartition{qt.Topic, q.Partition}] > 1 {

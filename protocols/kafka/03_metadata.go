@@ -20,7 +20,7 @@ import (
 // v10: topic IDs; v12: topics may be requested by ID alone
 // v13: top-level error code, always 0
 //
-// A new topic has a leader at once; LEADER_NOT_AVAILABLE means that the topic's data
+// A new topic has a leader at once; LEADER_NOT_AVAILABLE means that the partition's data
 // group has none, or that this node cannot reach a majority. A listing contains the topics on which the user has any permission; naming
 // another one returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics
 // and topics whose name is too long are hidden.
@@ -45,10 +45,9 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 			out.Topic = new("") // not nullable yet
 		}
 		if t := found.topic; t != nil {
-			g := view.group(t.Location)
 			out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
 			for i := range out.Partitions {
-				p := &out.Partitions[i]
+				p, g := &out.Partitions[i], view.group(t.LocationOf(int32(i)))
 				p.Default()
 				p.Partition, p.ErrorCode, p.Leader, p.LeaderEpoch = int32(i), g.code, g.leader, g.epoch
 				p.Replicas, p.ISR, p.OfflineReplicas = g.replicas, g.isr, g.offline

@@ -111,7 +111,7 @@ func assignable(replicas, nodes []int32) bool {
 }
 
 // partitionCount validates the requested replica placement and returns the number of
-// partitions. The placement has no other effect, because a topic gets the replicas of its
+// partitions. The placement has no other effect, because a partition gets the replicas of its
 // data group.
 func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code int16, text string) {
 	n = q.NumPartitions

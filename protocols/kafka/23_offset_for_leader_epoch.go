@@ -28,7 +28,7 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 			rp.Default()
 			rp.Partition, rp.ErrorCode = q.Partition, code
 			if code == 0 {
-				rp.ErrorCode = c.srv.checkEpoch(t, q.CurrentLeaderEpoch)
+				rp.ErrorCode = c.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch)
 			}
 			if rp.ErrorCode != 0 {
 				continue
@@ -45,8 +45,8 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 }
 
 // checkEpoch compares a client's leader epoch with the current one (KIP-320).
-func (s *Server) checkEpoch(t *kernel.Topic, epoch int32) int16 {
-	now := s.leaderEpoch(t)
+func (s *Server) checkEpoch(t *kernel.Topic, partition, epoch int32) int16 {
+	now := s.leaderEpoch(t, partition)
 	switch {
 	case epoch > now:
 		return kerr.UnknownLeaderEpoch.Code

@@ -14,7 +14,7 @@ import (
 // v2: flexible
 // v3: THROTTLING_QUOTA_EXCEEDED, never returned (KIP-599)
 //
-// An assignment is validated but has no effect, because all partitions of a topic are in one
+// An assignment is validated but has no effect, because a partition gets the replicas of its
 // data group. The timeout is ignored: the response is sent after the partitions are persisted.
 
 func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {

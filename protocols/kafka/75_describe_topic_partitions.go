@@ -39,12 +39,12 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 			resp.Topics = append(resp.Topics, out)
 			continue
 		}
-		g, index := view.group(found.topic.Location), int32(0)
+		index := int32(0)
 		if *found.name == cursor.Topic {
 			index = cursor.Partition
 		}
 		for ; index < found.topic.Partitions && left > 0; index, left = index+1, left-1 {
-			p := kmsg.NewDescribeTopicPartitionsResponseTopicPartition()
+			p, g := kmsg.NewDescribeTopicPartitionsResponseTopicPartition(), view.group(found.topic.LocationOf(index))
 			p.Partition, p.ErrorCode, p.LeaderID, p.LeaderEpoch = index, g.code, g.leader, g.epoch
 			p.Replicas, p.ISR, p.OfflineReplicas = g.replicas, g.isr, g.offline
 			p.EligibleLeaderReplicas, p.LastKnownELR = []int32{}, []int32{} // Java fails on null

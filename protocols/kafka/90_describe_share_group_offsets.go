@@ -54,7 +54,7 @@ func (c *conn) describeShareOffsets(group, topic string, partitions []int32) kms
 			p.ErrorCode, p.ErrorMessage = shareAdminCode(err), message(err)
 		}
 		if index >= 0 && int(index) < len(progress) {
-			p.StartOffset, p.Lag, p.LeaderEpoch = progress[index].Floor, progress[index].Unsettled, c.srv.leaderEpoch(t)
+			p.StartOffset, p.Lag, p.LeaderEpoch = progress[index].Floor, progress[index].Unsettled, c.srv.leaderEpoch(t, index)
 		}
 		out.Partitions = append(out.Partitions, p)
 	}

@@ -148,8 +148,8 @@ func (v *clusterView) group(l kernel.Location) *groupView {
 	return g
 }
 
-// leaderEpoch returns the leader epoch of a topic's partitions (KIP-320).
-func (s *Server) leaderEpoch(t *kernel.Topic) int32 {
-	_, term := s.cfg.Leader(t.Location.Group)
+// leaderEpoch returns the leader epoch of a partition (KIP-320).
+func (s *Server) leaderEpoch(t *kernel.Topic, partition int32) int32 {
+	_, term := s.cfg.Leader(t.LocationOf(partition).Group)
 	return int32(term)
 }

@@ -55,6 +55,7 @@ var brokerSynonyms = map[string]string{
 	"min.cleanable.dirty.ratio":               "log.cleaner.min.cleanable.ratio",
 	"min.compaction.lag.ms":                   "log.cleaner.min.compaction.lag.ms",
 	"min.insync.replicas":                     "min.insync.replicas",
+	"placement":                               "",
 	"remote.log.copy.disable":                 "",
 	"remote.log.delete.on.disable":            "",
 	"remote.storage.enable":                   "",
@@ -69,10 +70,11 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 	out := make([]setting, 0, len(kernel.TopicSettings))
 	for _, def := range kernel.TopicSettings {
 		own, isSet := t.Config[def.Name]
-		if def.Legacy && !isSet {
+		placement := def.Name == kernel.Placement // Kafka does not have it, so tools must not copy it
+		if (def.Legacy || placement) && !isSet {
 			continue
 		}
-		s := setting{name: def.Name, value: def.Default, kind: configTypes[def.Type], source: kmsg.ConfigSourceDefaultConfig}
+		s := setting{name: def.Name, value: def.Default, kind: configTypes[def.Type], source: kmsg.ConfigSourceDefaultConfig, fixed: placement}
 		if def.Name == kernel.MaxMessageBytes {
 			s.value = strconv.Itoa(srv.cfg.MaxBatchBytes)
 		}
