@@ -88,7 +88,7 @@ func getLog(c *call) error {
 		return errNotFound
 	}
 	t = c.measureTopics([]status.Topic{t})[0]
-	info := logInfo{topicInfo: c.describeTopic(&t), Bounds: describePartitions(&t), Groups: []logGroupInfo{}}
+	info := logInfo{topicInfo: c.describeTopic(&t), Bounds: c.describePartitions(&t), Groups: []logGroupInfo{}}
 	groups := slices.DeleteFunc(c.s.status.GroupsOfTopic(addr.Tenant, addr.Topic), func(g status.Group) bool {
 		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
 	})

@@ -29,6 +29,8 @@ type topicInfo struct {
 	// acknowledged.
 	Retention int64 `json:"retention_ms"`
 	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
+	// Placement is "spread" or absent. The placementInfo of a spread topic is that of partition 0.
+	Placement string `json:"placement,omitempty"`
 	placementInfo
 	*topicStats // nil while the state is down
 }
@@ -42,9 +44,10 @@ type topicStats struct {
 
 // partitionInfo describes a partition.
 type partitionInfo struct {
-	Partition int   `json:"partition"`
-	Start     int64 `json:"start_offset"`
-	End       int64 `json:"end_offset"`
+	Partition      int   `json:"partition"`
+	Start          int64 `json:"start_offset"`
+	End            int64 `json:"end_offset"`
+	*placementInfo       // nil unless the topic is spread
 }
 
 func (c *call) describeTopic(t *status.Topic) topicInfo {
@@ -53,16 +56,23 @@ func (c *call) describeTopic(t *status.Topic) topicInfo {
 		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, placementInfo: c.placement(t.Location, t.Stats != nil),
 		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(),
 	}
+	if t.Config.Spreads() {
+		info.Placement = kernel.PlacementSpread
+	}
 	if t.Stats != nil {
 		info.topicStats = &topicStats{t.Stats.Measure.Count(statuspb.Published), t.Stats.Measure.Rate(statuspb.Published), t.Length()}
 	}
 	return info
 }
 
-func describePartitions(t *status.Topic) []partitionInfo {
+func (c *call) describePartitions(t *status.Topic) []partitionInfo {
 	list := []partitionInfo{}
 	for i, b := range t.Stats.GetPartitions() {
-		list = append(list, partitionInfo{i, b.Start, b.End})
+		info := partitionInfo{Partition: i, Start: b.Start, End: b.End}
+		if t.Spread != nil {
+			info.placementInfo = new(c.placement(t.LocationOf(int32(i)), true))
+		}
+		list = append(list, info)
 	}
 	return list
 }
@@ -105,18 +115,19 @@ func getTopic(c *call) error {
 			return writeObject(c, struct {
 				topicInfo
 				Parts []partitionInfo `json:"partition_details"`
-			}{c.describeTopic(&t), describePartitions(&t)})
+			}{c.describeTopic(&t), c.describePartitions(&t)})
 		}
 	}
 	return errNotFound
 }
 
 // putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or checks that the
-// existing one has the requested number of partitions.
+// existing one has the requested number of partitions, and the placement if one is given.
 func putTopic(c *call) error {
 	body := struct {
 		Partitions flexInt `json:"partitions"`
 		Retention  *int64  `json:"retention_ms"`
+		Placement  string  `json:"placement"`
 	}{Partitions: 1}
 	if err := c.read(&body); err != nil {
 		return err
@@ -128,9 +139,16 @@ func putTopic(c *call) error {
 		}
 		keep = kernel.RetainMillis(*r)
 	}
+	spec := topology.TopicSpec{Name: c.args[1], Partitions: partitions(body.Partitions), Retention: keep}
+	if body.Placement != "" {
+		var err error
+		if spec.Config, err = spec.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: body.Placement}}); err != nil {
+			return err
+		}
+	}
 	created := true
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		_, err := conn.CreateTopic(c.r.Context(), topology.TopicSpec{Name: c.args[1], Partitions: partitions(body.Partitions), Retention: keep})
+		_, err := conn.CreateTopic(c.r.Context(), spec)
 		if kernel.CodeOf(err) != kernel.CodeExists {
 			return err
 		}
@@ -142,6 +160,9 @@ func putTopic(c *call) error {
 		if t.Partitions != partitions(body.Partitions) {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", c.args[1], "topic '%s' has %s partitions",
 				c.args[1], strconv.Itoa(int(t.Partitions)))
+		}
+		if body.Placement != "" && t.Config.Spreads() != spec.Config.Spreads() {
+			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s", t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
 		}
 		return nil
 	})

@@ -132,6 +132,7 @@ func TestRequests(t *testing.T) {
 		"binding delete x q --properties-key ~":                                     {"DELETE", "/api/bindings/%2F/e/x/q/q/~", "", "", ""},
 		"topic create t --partitions 3 --retention 36h":                             {"PUT", "/api/topics/%2F/t", `{"partitions":3,"retention_ms":129600000}`, "", ""},
 		"topic create t --retention forever":                                        {"PUT", "/api/topics/%2F/t", `{"partitions":1,"retention_ms":-1}`, "", ""},
+		"topic create t --placement spread":                                         {"PUT", "/api/topics/%2F/t", `{"partitions":1,"placement":"spread"}`, "", ""},
 		"topic delete t":                                                            {"DELETE", "/api/topics/%2F/t", "", "", ""},
 		"group list -t v":                                                           {"GET", "/api/groups/v", "", "", ""},
 		"connection list":                                                           {"GET", "/api/connections", "", "", ""},

@@ -138,6 +138,8 @@ function Settings({ log, queue }) {
     numberColumn("Next offset", "end_offset"),
     { title: "Messages", numeric: true, cell: (p) => count(p.end_offset - p.start_offset) },
   ];
+  if (log.placement) partitions.push({ title: "Leader", cell: (p) => p.leader }, numberColumn("Data group", "data_group"));
+  const group = !log.placement && log.data_group;
   return html`
     <div class="columns">
       <${Card} title="Settings">
@@ -145,8 +147,8 @@ function Settings({ log, queue }) {
           ["Virtual host", log.vhost],
           ["Storage", log.durable ? "Durable" : "Memory only"],
           ["Leader", html`<${Leader} of=${log} />`],
-          log.data_group && ["Data group", log.data_group],
-          log.data_group && ["Replicas", log.members.map((name) => (log.online.includes(name) ? name : `${name} (down)`)).join(", ")],
+          group && ["Data group", group],
+          group && ["Replicas", log.members.map((name) => (log.online.includes(name) ? name : `${name} (down)`)).join(", ")],
           ["Retention", retention(log)],
           queue && ["Arguments", html`<${Pairs} of=${queue.arguments} />`],
           queue && ["Policy", queue.policy],

@@ -60,6 +60,7 @@ export function QueueFeatures({ queue }) {
 /** The node that leads a queue or topic. */
 export function Leader({ of }) {
   if (of.state === "down") return html`<${Badge} tone="bad" title="Its leader is not available">down<//>`;
+  if (of.placement) return html`<span title="Each partition has its own leader">${of.placement}</span>`;
   return html`<span class="text-nowrap">${of.leader}</span>`;
 }
 
