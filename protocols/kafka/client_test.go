@@ -165,8 +165,9 @@ func TestClientAdmin(t *testing.T) {
 	cl := kgoClient(t, addr)
 	admin := kadm.NewClient(cl)
 	day := "86400000"
-	if r, err := admin.CreateTopic(ctx, 2, -1, map[string]*string{"retention.ms": &day}, "a_b"); err != nil || r.ID == (kadm.TopicID{}) {
-		t.Fatalf("create: %+v, %v", r, err)
+	created, err := admin.CreateTopic(ctx, 2, -1, map[string]*string{"retention.ms": &day}, "a_b")
+	if err != nil || created.ID == (kadm.TopicID{}) {
+		t.Fatalf("create: %+v, %v", created, err)
 	}
 	configs, err := admin.DescribeTopicConfigs(ctx, "a_b")
 	if err != nil {
@@ -194,10 +195,11 @@ func TestClientAdmin(t *testing.T) {
 	if _, err := admin.DeleteTopic(ctx, "a_b"); !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		t.Errorf("delete twice: %v", err)
 	}
-	commit := kadm.Offsets{}
-	commit.AddOffset("a_b", 0, 5, -1)
-	if rs, err := admin.CommitOffsets(ctx, "reader", commit); err != nil || !errors.Is(rs["a_b"][0].Err, kerr.UnknownTopicID) {
-		t.Errorf("commit for a missing topic: %+v, %v", rs, err)
+	// A commit by name would reach the server only while the client's metadata cache has the topic.
+	commit := kadm.OffsetsByID{created.ID: {0: {At: 5, LeaderEpoch: -1}}}
+	rs, err := admin.CommitOffsetsByID(ctx, "reader", commit)
+	if got := rs[created.ID][0].Err; err != nil || !errors.Is(got, kerr.UnknownTopicID) {
+		t.Errorf("commit for a missing topic: got %v, %v; want UNKNOWN_TOPIC_ID", got, err)
 	}
 }
 
