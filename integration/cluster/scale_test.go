@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/kernel/controller"
 )
 
 // declareSpread declares count queues through n and returns their names by data group.
@@ -65,11 +66,12 @@ func TestKillPausesOnlyItsOwnQueues(t *testing.T) {
 	}
 	group := a.queueGroup(led[victim])
 	victim.Kill()
+	leasesEnd := time.Now().Add(controller.LeaseFor(2 * time.Second))
 	for _, id := range []uint32{harness.CatalogGroup, group} {
 		_, err := a.c.NextGroupLeader(id, victim, recoveryTimeout)
 		a.must(err, "elect a leader")
 	}
-	pause(ctx, 5*time.Second) // the leases of the former catalog leader have run out
+	pause(ctx, time.Until(leasesEnd)+time.Second) // those that the former catalog leader granted
 	stop()
 	publishers.Wait()
 	harness.PublishConfirmed(t, openAMQP(t, others[0], true).ch, "", led[victim], amqp.Publishing{DeliveryMode: amqp.Persistent})

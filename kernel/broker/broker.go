@@ -128,7 +128,9 @@ func (b *Broker) startServices() {
 	router := rpc.NewRouter(n.ID(), locator{n, b.View})
 	n.ServeBroker(router.Handle)
 	b.View.Watch(b.onCatalog)
-	b.Controller = controller.New(controller.Config{Catalog: n.Catalog, Router: router, Node: n.ID(), OnEnded: b.onEnded, Logger: b.log})
+	b.Controller = controller.New(controller.Config{
+		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat), OnEnded: b.onEnded, Logger: b.log,
+	})
 	b.Groups = datagroup.New(datagroup.Config{Router: router, Discards: discards, Logger: b.log})
 	b.Manager = access.NewManager(b.ctx, access.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,

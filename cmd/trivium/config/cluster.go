@@ -18,7 +18,7 @@ type Cluster struct {
 	Cert      string        `key:"cert" about:"PEM ''file'' with this node's cluster certificate, issued for the name trivium-node-ID"`
 	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
 	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
-	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one"`
+	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one; use the same value on all nodes"`
 
 	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"16" about:"number of Raft groups that store messages; 0 means one per node, up to 16; groups are added but never removed"`
 	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group"`
