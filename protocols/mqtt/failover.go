@@ -191,13 +191,13 @@ func (f *subscriber) Lost(records []kernel.RecordID) {
 	s.mu.Lock()
 	defer s.unlock()
 	s.win.dropQueued(f, is)
-	for id, p := range s.binding {
+	for id := range s.binding {
 		if e := s.win.get(id); e != nil && e.subscriber == f && e.stage == binding && is(e.partition, e.offset) {
-			delete(s.binding, id)
-			s.bindingBytes -= len(p.bytes)
+			s.unhold(id)
 			s.win.free(id)
 		}
 	}
+	s.sendBound()
 }
 
 var _ kernel.Holder = (*subscriber)(nil)

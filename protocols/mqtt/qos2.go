@@ -58,6 +58,9 @@ func (c *conn) completed(ids, unknown []uint16, err error) {
 // record is bound to the session under its packet ID. Before PUBREL is sent, the PUBREC is
 // recorded and the record is settled. The consumer batches both, so nothing here blocks.
 // For a session without expiry, the state is kept only in the window.
+//
+// Each subscription reports its own commits, so a packet may also wait for an earlier one of
+// another subscription. That keeps PUBLISH in delivery order and PUBREL in PUBREC order (4.6.0-4).
 
 // stage is the state of an in-flight delivery.
 type stage uint8
@@ -86,26 +89,72 @@ func (s *sender) holdUntilBound(id uint16, fr frame, expires int64) {
 	}
 	s.binding[id] = queued{frame: fr, expires: expires}
 	s.bindingBytes += len(fr.bytes)
+	s.publishOrder = append(s.publishOrder, e.qos2ID())
+}
+
+// sendBound sends the held PUBLISH packets up to the first whose packet ID is not committed.
+func (s *sender) sendBound() {
+	now := kernel.Millis()
+	for ; len(s.publishOrder) > 0; s.publishOrder = s.publishOrder[1:] {
+		e := s.win.get(s.publishOrder[0].PacketID)
+		if e == nil || e.qos2ID() != s.publishOrder[0] {
+			continue
+		}
+		if e.stage == binding {
+			return
+		}
+		if p := s.unhold(e.id); !s.closed {
+			s.copyFrame(&p.frame, e.id, p.expires, now)
+		}
+	}
+	s.publishOrder = nil
+}
+
+// unhold removes and returns a held PUBLISH packet.
+func (s *sender) unhold(id uint16) queued {
+	p := s.binding[id]
+	delete(s.binding, id)
+	s.bindingBytes -= len(p.bytes)
+	return p
+}
+
+// holdPubrel makes the PUBREL of a delivery wait for the commit of its PUBREC.
+func (s *sender) holdPubrel(e *slot) {
+	e.stage = accepting
+	s.pubrelOrder = append(s.pubrelOrder, e.qos2ID())
+}
+
+// sendPubrels sends the held PUBRELs up to the first whose PUBREC is not committed.
+func (s *sender) sendPubrels() {
+	for ; len(s.pubrelOrder) > 0; s.pubrelOrder = s.pubrelOrder[1:] {
+		e := s.win.get(s.pubrelOrder[0].PacketID)
+		if e == nil || e.qos2ID() != s.pubrelOrder[0] {
+			continue
+		}
+		if e.stage == accepting {
+			return
+		}
+		s.ackLocked(wire.Pubrel, e.id, wire.Success)
+	}
+	s.pubrelOrder = nil
 }
 
 // Bound sends the PUBLISH packets whose packet IDs were committed. The kernel calls it.
 func (f *subscriber) Bound(ids []uint16, err error) {
-	now := kernel.Millis()
 	s := &f.conn.out
 	s.mu.Lock()
 	for _, id := range ids {
-		p, ok := s.binding[id]
-		delete(s.binding, id)
-		s.bindingBytes -= len(p.bytes)
-		e := s.win.get(id)
-		switch {
-		case !ok || e == nil || e.subscriber != f || s.closed:
+		switch e := s.win.get(id); {
+		case e == nil || e.stage != binding || e.subscriber != f:
 		case err != nil:
+			s.unhold(id)
 			s.win.free(id)
 		default:
 			e.stage = sent
-			s.copyFrame(&p.frame, id, p.expires, now)
 		}
+	}
+	if err == nil || f.gone { // otherwise later messages would overtake the redelivery
+		s.sendBound()
 	}
 	gone := f.gone
 	s.unlock()
@@ -127,9 +176,9 @@ func (f *subscriber) Received(ids []uint16, err error) {
 	for _, id := range ids {
 		if e := s.win.get(id); e != nil && e.stage == accepting {
 			e.stage = released
-			s.ackLocked(wire.Pubrel, id, wire.Success)
 		}
 	}
+	s.sendPubrels()
 }
 
 // pubrec handles PUBREC, with which the client accepts or rejects a QoS 2 delivery.
@@ -142,7 +191,7 @@ func (c *conn) pubrec(body []byte) error {
 	s := &c.out
 	s.mu.Lock()
 	e := s.win.get(id)
-	if e == nil || e.qos != 2 || e.stage == binding {
+	if _, unsent := s.binding[id]; e == nil || e.qos != 2 || unsent {
 		if !refused { // the client has state that this session lacks (4.3.3)
 			s.ackLocked(wire.Pubrel, id, wire.PacketIDNotFound)
 		}
@@ -157,7 +206,7 @@ func (c *conn) pubrec(body []byte) error {
 	case d.stage == sent && refused:
 		s.win.free(id)
 	case d.stage == sent && d.persisted && d.subscriber.consumer != nil:
-		e.stage = accepting
+		s.holdPubrel(e)
 	case d.stage == sent:
 		e.stage = released
 		s.ackLocked(wire.Pubrel, id, wire.Success)

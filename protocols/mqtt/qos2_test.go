@@ -261,6 +261,30 @@ func TestQoS2Sender(t *testing.T) {
 	p.wantPublish("none", 0, 0, false)
 }
 
+// TestQoS2OrderAcrossSubscriptions checks that PUBLISH keeps the delivery order and PUBREL the
+// PUBREC order (MQTT-4.6.0-4) when the subscriptions report their commits in another order.
+func TestQoS2OrderAcrossSubscriptions(t *testing.T) {
+	r := newRig(t, Limits{})
+	p := r.durable("a", 10)
+	p.subscribe(wire.Filter{Name: "t", QoS: 2}, wire.Filter{Name: "u", QoS: 2})
+	first, second := r.consumer("a", "t"), r.consumer("a", "u")
+	for i, m := range []*fakeConsumer{first, second, first} {
+		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
+		m.deliver(t, int64(i), false, rec("t", fmt.Sprint(i), "mq.qos", "2"))
+	}
+	first.commit(t, 2)
+	second.commit(t, 1)
+	for i := range uint16(3) {
+		p.wantPublish(fmt.Sprint(i), 2, i+1, false)
+		p.ack(wire.Pubrec, i+1, wire.Success)
+	}
+	second.commit(t, 1)
+	first.commit(t, 2)
+	for i := range uint16(3) {
+		p.wantAck(wire.Pubrel, i+1, wire.Success)
+	}
+}
+
 // TestQoS2InMemory checks that a session without expiry keeps QoS 2 state in memory and
 // settles on PUBREC.
 func TestQoS2InMemory(t *testing.T) {

@@ -292,7 +292,7 @@ func (s *sender) skip(d *slot) {
 		s.ackLocked(wire.Pubrel, d.id, wire.Success)
 		return
 	}
-	s.win.at(d.id).stage = accepting
+	s.holdPubrel(s.win.at(d.id))
 	d.subscriber.consumer.AcceptQoS2(d.qos2ID(), d.partition, d.offset)
 }
 

@@ -56,6 +56,8 @@ type sender struct {
 	qos2s        bool              // QoS 2 deliveries are persisted in the log
 	binding      map[uint16]queued // QoS 2 deliveries waiting for that commit
 	bindingBytes int               // their size
+	publishOrder []kernel.QoS2ID   // of binding, in delivery order
+	pubrelOrder  []kernel.QoS2ID   // deliveries whose PUBREL is not sent yet, in PUBREC order
 	settles      []settlement      // deliveries to settle once buf is written
 	acked        settlement        // range of acks not yet passed to the kernel
 	space        chan struct{}
