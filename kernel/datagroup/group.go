@@ -81,6 +81,10 @@ type JoinRequest struct {
 	Remote bool
 }
 
+// ordered reports whether the share group is private to an MQTT session. The leader merges the
+// deliveries of a session's groups in publish order.
+func (r *JoinRequest) ordered() bool { return kernel.GroupAddress{Group: r.Group}.IsSession() }
+
 // Abandoner is a Member that can be removed without its consumer's consent, because its node
 // is unreachable or it is about to join again.
 type Abandoner interface {

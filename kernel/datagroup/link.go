@@ -22,10 +22,18 @@ type link struct {
 
 	mu       sync.Mutex
 	attached map[*attachment]struct{}
+	sessions map[string]*siblings // by JoinRequest.Group
+}
+
+// siblings counts the ordered members of one session on a link. After a failover none gets credit
+// until all have joined again, because the leader can merge only the groups that have a member.
+type siblings struct {
+	count int           // guarded by link.mu
+	moved chan struct{} // closed when all have left or joined elsewhere
 }
 
 func newLink(ctx context.Context, join joinFunc) *link {
-	l := &link{ctx: ctx, join: join, attached: make(map[*attachment]struct{})}
+	l := &link{ctx: ctx, join: join, attached: make(map[*attachment]struct{}), sessions: make(map[string]*siblings)}
 	context.AfterFunc(ctx, func() {
 		for _, a := range l.attachments() {
 			go a.rejoin()
@@ -44,6 +52,12 @@ func (l *link) add(a *attachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attached[a] = struct{}{}
+	if name := a.member.session; name != "" {
+		if l.sessions[name] == nil {
+			l.sessions[name] = &siblings{moved: make(chan struct{})}
+		}
+		l.sessions[name].count++
+	}
 	if l.ctx.Err() != nil {
 		go a.rejoin()
 	}
@@ -53,6 +67,19 @@ func (l *link) remove(a *attachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.attached, a)
+}
+
+// moved records that an ordered member of a session has left l or joined again. The channel is
+// closed once that holds for all of them.
+func (l *link) moved(session string) <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.sessions[session]
+	if s.count--; s.count == 0 {
+		delete(l.sessions, session)
+		close(s.moved)
+	}
+	return s.moved
 }
 
 // setPaused holds back or releases the members' QoS 2 calls and Holders' acks. None is being passed

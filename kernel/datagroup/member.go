@@ -25,6 +25,8 @@ type member struct {
 	qos2Methods
 	group *group
 	to    kernel.Receiver
+	// session is JoinRequest.Group if the member is ordered, and otherwise empty.
+	session string
 
 	// op serializes joining and the calls that wait for delivery to pause or end. It guards req.
 	op  sync.Mutex
@@ -37,6 +39,7 @@ type member struct {
 	reason   error       // why the leader has ended it, or nil
 	received bool
 	credit   int          // granted and not delivered
+	withheld int          // failovers that wait for its siblings; meanwhile the leader gets no credit
 	resume   []int64      // next offset by partition if it replays, else nil
 	acks     []kernel.Ack // a Holder's acks that wait for a leader
 	calls    *qos2State   // nil before the first QoS 2 call
@@ -69,6 +72,9 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 	}
 	m := &member{group: g, to: to, req: *req}
 	m.qos2Methods.caller = m
+	if req.ordered() {
+		m.session = req.Group
+	}
 	ctx, cancel := context.WithTimeout(ctx, g.client.leaderWait)
 	defer cancel()
 	if err := m.attach(ctx, false); err == rpc.ErrGone {
@@ -134,12 +140,19 @@ func (m *member) joinAt(ctx context.Context, l *link, again bool) error {
 	l.add(a)
 	// The acks precede the credit, so they can settle only records that were reacquired.
 	m.flush()
-	inner.Credit(m.credit)
+	m.restoreCredit()
 	m.attached.broadcast()
 	if a.broken {
 		go a.rejoin()
 	}
 	return nil
+}
+
+// restoreCredit gives a new leader the remaining credit, unless it is withheld. The caller holds mu.
+func (m *member) restoreCredit() {
+	if m.at != nil && m.withheld == 0 {
+		m.at.inner.Credit(m.credit)
+	}
 }
 
 // addQueued adds the records of the acks and binds that wait for a leader to held, because the
@@ -193,6 +206,31 @@ func (a *attachment) detach() bool {
 	return true
 }
 
+// leave is detach for a member that does not join again.
+func (a *attachment) leave() {
+	if a.detach() && a.member.session != "" {
+		a.link.moved(a.member.session)
+	}
+}
+
+// withhold keeps the credit of an ordered member from its next leader. The member calls release
+// after it has joined; release waits for its siblings.
+func (a *attachment) withhold() (release func()) {
+	m := a.member
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.withheld++
+	return func() {
+		if moved := a.link.moved(m.session); a.link.ctx.Err() != nil { // otherwise the siblings stay
+			<-moved
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.withheld--
+		m.restoreCredit()
+	}
+}
+
 func abandon(m Member) {
 	if a, ok := m.(Abandoner); ok {
 		a.Abandon()
@@ -206,6 +244,10 @@ func (a *attachment) rejoin() {
 	m, c := a.member, a.member.group.client
 	if !a.detach() {
 		return
+	}
+	if m.session != "" {
+		release := a.withhold()
+		defer release()
 	}
 	m.op.Lock()
 	fenced := m.req.Options.Exclusive && m.group.loc.Process == 0 && m.ReplayStart() == nil
@@ -334,7 +376,7 @@ func (m *member) Credit(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.credit += n
-	if m.at != nil {
+	if m.at != nil && m.withheld == 0 {
 		m.at.inner.Credit(n)
 	}
 }
@@ -507,9 +549,9 @@ func (m *member) Leave() {
 	switch {
 	case a == nil:
 	case linger:
-		time.AfterFunc(qos2Linger, func() { a.detach() })
+		time.AfterFunc(qos2Linger, a.leave)
 	default:
-		a.detach()
+		a.leave()
 	}
 }
 

@@ -229,7 +229,7 @@ func (s *memberStream) end() {
 
 // join implements Group.Join at the stream's leader.
 func (s *memberStream) join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error) {
-	m := &remoteMember{stream: s, to: to, auto: req.Options.AutoSettle, pool: req.Options.SharedPrefetch}
+	m := &remoteMember{stream: s, to: to, auto: req.Options.AutoSettle, ordered: req.ordered(), pool: req.Options.SharedPrefetch}
 	m.qos2Methods.caller = m
 	s.mu.Lock()
 	if s.ended {

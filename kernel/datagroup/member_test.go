@@ -47,6 +47,65 @@ func TestRejoinWithRemainingCredit(t *testing.T) {
 	})
 }
 
+// joinOrdered joins as a subscription of a persistent MQTT session.
+func (q *testQueue) joinOrdered(node int, to kernel.Receiver) Member {
+	q.t.Helper()
+	req := &JoinRequest{Group: kernel.SessionAddress("/", "s", kernel.Filter, "t").Group}
+	m, err := q.nodes[node].Group(q.loc).Join(q.t.Context(), req, to)
+	if err != nil {
+		q.t.Fatalf("Join: %v", err)
+	}
+	return m
+}
+
+func TestOrderedMemberTakesDeliveriesUnderWay(t *testing.T) {
+	q := newCluster(t).newQueue(group1, 0)
+	q.fill(3, 1)
+	c := q.newConsumer()
+	c.Member = q.joinOrdered(1, c)
+	thaw := q.nodes[1].freeze()
+	c.Credit(2)
+	q.awaitCounts(1, 2)
+	c.Credit(-2)
+	thaw()
+	c.expect(0, 1)
+	c.Credit(3) // the first two pay for those deliveries
+	c.expect(0, 1, 2)
+}
+
+// slowHolder cannot join again until proceed is closed.
+type slowHolder struct {
+	holder
+	proceed chan struct{}
+}
+
+func (h *slowHolder) Holding() []kernel.RecordID {
+	select {
+	case <-h.proceed:
+	case <-h.t.Context().Done():
+	}
+	return nil
+}
+
+func TestOrderedMembersResumeTogether(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		fast, slow := q.newConsumer(), &slowHolder{holder{consumer: q.newConsumer()}, make(chan struct{})}
+		fast.Member, slow.Member = q.joinOrdered(0, fast), q.joinOrdered(0, slow)
+		fast.Credit(1)
+		q.fail(fast)
+		q.fill(1, 1)
+		q.moveTo(next)
+		eventually(t, "one member has joined again", func() bool { return fast.Member.(*member).current() != nil })
+		other := q.join(2, kernel.ConsumerOptions{})
+		other.Credit(1)
+		other.expect(0) // so fast has no credit
+
+		q.fill(1, 1)
+		close(slow.proceed)
+		fast.expect(1)
+	})
+}
+
 func TestAcksOfAnEarlierLeader(t *testing.T) {
 	eachMove(t, func(t *testing.T, q *testQueue, next int) {
 		q.fill(3, 1)

@@ -22,12 +22,16 @@ var errReplayDeferred = kernel.Errorf(kernel.CodeUnavailable, "", "", "the consu
 // Deliveries that were under way when the consumer withdrew its credit, and those that it does
 // not admit, are returned to the leader rather than buffered. The leader gets credit again only
 // after all of them, which keeps the order.
+//
+// An ordered member takes the deliveries that were under way, and they are deducted from later
+// credit. If it returned them, the session's other members would overtake it.
 type remoteMember struct {
 	qos2Methods
 	stream      *memberStream
 	id          uint64
 	to          kernel.Receiver
 	auto        bool
+	ordered     bool
 	replayStart []int64
 
 	// Stop, Leave and Abandon, which member never calls concurrently, use these.
@@ -104,6 +108,8 @@ func (m *remoteMember) deliver(batch []kernel.Delivery) {
 	n := min(len(batch), max(m.credit, 0))
 	if m.returning || m.closed {
 		n = 0
+	} else if m.ordered {
+		n = len(batch)
 	}
 	s.mu.Unlock()
 	if n > 0 && !m.admits(batch[:n]) {
