@@ -440,6 +440,19 @@ func TestTakeoverRateLimit(t *testing.T) {
 	must(t, take())
 }
 
+// A client that reconnects before its DISCONNECT is committed is not limited.
+func TestReconnectIsNoTakeover(t *testing.T) {
+	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = 1, 1 })
+	for range 5 {
+		attached := make(chan *session.Session, 1)
+		s, _, err := connect(t, b).AttachSession(soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() {
+			go func() { (<-attached).Detach(session.Ending{Expiry: time.Hour, DropWill: true}) }()
+		})
+		must(t, err)
+		attached <- s
+	}
+}
+
 // TestSessionExpirySurvivesRestart checks that expiry counts from the disconnect.
 func TestSessionExpirySurvivesRestart(t *testing.T) {
 	clock, dir := &clockAt{}, t.TempDir()

@@ -183,6 +183,9 @@ func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*ke
 	}
 	if req.DropWill {
 		r.Will = nil
+		// A client that disconnects normally may reconnect before this call, which looks like a
+		// takeover. Clients that compete for the session do not disconnect normally.
+		r.entry.takeovers = nil
 	}
 	if req.ResumeState != nil {
 		r.ResumeState = req.ResumeState
