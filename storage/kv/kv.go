@@ -60,6 +60,10 @@ type Store struct {
 
 	blobs blobs
 
+	// reading is held shared by reads and exclusively by Close, because Badger panics if a read
+	// overlaps its Close. Badger itself refuses later reads.
+	reading sync.RWMutex
+
 	// compacting is held during a forced compaction, and by Load and Close, which
 	// must not overlap one. It is locked before write.
 	compacting sync.Mutex
@@ -142,7 +146,7 @@ var closeTime = 10 * time.Second
 // process exits. No data is lost, because the store is rebuilt at each start.
 var ErrNotClosed = errors.New("kv: close timed out because the store cannot write its files")
 
-// Close closes the store, which must no longer be in use.
+// Close waits for the reads in progress and closes the store. Writes must have ended.
 func (s *Store) Close() error {
 	done := make(chan error, 1)
 	go func() { done <- s.close() }()
@@ -159,6 +163,8 @@ func (s *Store) Close() error {
 func (s *Store) close() error {
 	s.compacting.Lock()
 	defer s.compacting.Unlock()
+	s.reading.Lock()
+	defer s.reading.Unlock()
 	if s.CheckSpace(0) != nil {
 		// Badger would flush its memtables, which are no longer needed and may not fit
 		// on the disk.
@@ -172,11 +178,20 @@ func (s *Store) close() error {
 	return nil
 }
 
+// view runs a read transaction. It does not wait for Close, so reads can be nested.
+func (s *Store) view(fn func(*badger.Txn) error) error {
+	if !s.reading.TryRLock() {
+		return badger.ErrDBClosed
+	}
+	defer s.reading.RUnlock()
+	return s.db.View(fn)
+}
+
 // Get returns a copy of the key's value and the log index that wrote it; ok
 // is false if there is none.
 func (s *Store) Get(key []byte) (value []byte, index uint64, ok bool, err error) {
 	defer s.blobs.unpin(s.blobs.pin())
-	err = s.db.View(func(tx *badger.Txn) error {
+	err = s.view(func(tx *badger.Txn) error {
 		item, err := tx.Get(stored(kindValue, key))
 		if errors.Is(err, badger.ErrKeyNotFound) {
 			return nil
@@ -226,7 +241,7 @@ func (s *Store) Iterate(prefix []byte, fn func(key, value []byte, index uint64) 
 // First returns the first key that begins with prefix and is not below from; ok is
 // false if there is none.
 func (s *Store) First(prefix, from []byte) (key []byte, ok bool, err error) {
-	err = s.db.View(func(tx *badger.Txn) error {
+	err = s.view(func(tx *badger.Txn) error {
 		opts := badger.DefaultIteratorOptions
 		opts.Prefix, opts.PrefetchValues = stored(kindValue, prefix), false
 		it := tx.NewIterator(opts)
@@ -242,7 +257,7 @@ func (s *Store) First(prefix, from []byte) (key []byte, ok bool, err error) {
 // each iterates without prefetching values, which would cost a goroutine per value
 // although nearly all are stored with their keys.
 func (s *Store) each(prefix []byte, fn func(*badger.Item) error) error {
-	return s.db.View(func(tx *badger.Txn) error {
+	return s.view(func(tx *badger.Txn) error {
 		opts := badger.DefaultIteratorOptions
 		opts.Prefix, opts.PrefetchValues = prefix, false
 		it := tx.NewIterator(opts)
