@@ -30,23 +30,31 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 	if p.opt.QoS2 != nil {
 		done = p.opt.QoS2
 	}
-	skipped, err := p.plan(to, r)
-	if err == nil {
-		err = p.prepare(r)
-	}
+	targets := to.targetsOf(p.s, r)
 	awaitsNodes := to.reliableLink && p.sink.confirms && !live.AtMostOnce(r)
 	var j *joint
-	switch {
-	case err != nil:
-	case len(p.steps) > 1 || p.opt.Retain || awaitsNodes || skipped:
-		j = &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, forRoute: p.forRoute}
-		err = p.appendAll(r, j)
-	case len(p.steps) == 1:
-		err = p.append(&p.steps[0], r, done, token)
+	appends := 1
+	if len(targets) == 1 && !awaitsNodes && !p.opt.Retain && !p.hasKey() { // the common case needs no plan
+		if err = targets[0].group.Wait(p.stop); err == nil {
+			err = p.append(&step{target: &targets[0]}, r, done, token)
+		}
+	} else {
+		var skipped bool
+		if skipped, err = p.plan(targets, to.name, r); err == nil {
+			err = p.prepare(r)
+		}
+		switch appends = len(p.steps); {
+		case err != nil:
+		case appends > 1 || p.opt.Retain || awaitsNodes || skipped:
+			j = &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, forRoute: p.forRoute}
+			err = p.appendAll(r, j)
+		case appends == 1:
+			err = p.append(&p.steps[0], r, done, token)
+		}
+		clear(p.steps)
+		p.steps = p.steps[:0]
 	}
-	appends := len(p.steps)
-	clear(p.steps)
-	if p.steps = p.steps[:0]; err != nil {
+	if err != nil {
 		return 0, err
 	}
 
@@ -72,18 +80,23 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 	return to.matched, nil
 }
 
-// plan sets p.steps. skipped reports whether it left out an append that is already stored.
-func (p *Publisher) plan(to *resolvedRoute, r *kernel.Record) (skipped bool, err error) {
-	targets := to.targetsOf(p.s, r)
+// hasKey reports whether the appends of the current publish need an idempotency key.
+func (p *Publisher) hasKey() bool {
+	return p.opt.QoS2 != nil || p.atomic || p.opt.ID != (kernel.DedupID{})
+}
+
+// plan sets p.steps for a message with a topic name. skipped reports whether it left out an append
+// that is already stored.
+func (p *Publisher) plan(targets []target, name string, r *kernel.Record) (skipped bool, err error) {
 	for i := range targets {
 		p.steps = append(p.steps, step{target: &targets[i]})
 	}
 	if p.opt.Retain {
-		if err := p.planRetain(to.name, r); err != nil {
+		if err := p.planRetain(name, r); err != nil {
 			return false, err
 		}
 	}
-	if p.opt.QoS2 == nil && !p.atomic && p.opt.ID == (kernel.DedupID{}) {
+	if !p.hasKey() {
 		return false, nil
 	}
 	kept := 0
