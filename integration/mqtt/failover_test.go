@@ -210,6 +210,11 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	sub.wantMessages(true, "waits")
 	c.quiet()
 	setQuorum(false)
+	// Connections learn of the lost lease just after the health check does, and a SUBSCRIBE that
+	// precedes that has an unknown outcome. This refusal takes the handshake timeout.
+	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
+		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
+	}
 	begin := time.Now()
 	old.send(packet(wire.V311, 1, 1, "t", "refused"))
 	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
