@@ -28,7 +28,7 @@ func openWithGroups(t *testing.T, dir string, groups int) *Broker {
 	b := open(t, dir, func(cfg *Config) { cfg.Cluster.Listen, cfg.Cluster.DataGroups = "127.0.0.1:0", groups })
 	until(t, "all data groups are ready", func() bool {
 		ready := 0
-		b.View.State().DataGroups(func(g *catalog.DataGroup) {
+		b.Controller.State().DataGroups(func(g *catalog.DataGroup) { // placement reads this state, which follows the view
 			if _, leads := b.host.Leader(kernel.Location{Group: g.ID}); leads && g.Ready {
 				ready++
 			}
