@@ -34,7 +34,7 @@ const (
 	TimestampType      = "message.timestamp.type"
 )
 
-// Values of Placement, which cannot change after a topic is created.
+// Values of the topic config "placement", which cannot change after the topic is created.
 const (
 	PlacementSingle = "single" // all partitions are in one data group
 	PlacementSpread = "spread" // see Topic.Spread

@@ -31,9 +31,9 @@ const (
 	DefaultGrace = 10 * time.Second
 )
 
-// LeaseFor returns a lease that outlasts the election of a new controller, so that the loss of one
-// does not block publishes on the other nodes. A follower takes up to three heartbeat timeouts to
-// give up on its leader, and a split vote takes two more.
+// LeaseFor returns a lease duration that is longer than a controller election, so that a controller
+// failure does not block publishes on the other nodes. A follower takes up to three heartbeat
+// timeouts to detect a failed leader, and a split vote takes two more.
 func LeaseFor(heartbeat time.Duration) time.Duration { return max(DefaultLease, 6*heartbeat) }
 
 // Config configures a Client. Lease must be the same on all nodes.

@@ -213,8 +213,9 @@ func (a *attachment) leave() {
 	}
 }
 
-// withhold keeps the credit of an ordered member from its next leader. The member calls release
-// after it has joined; release waits for its siblings.
+// withhold pauses delivery to one subscription of an MQTT session during a failover, by granting
+// the new leader no credit. Call release after the rejoin: it waits until the session's other
+// subscriptions have rejoined too, which preserves publish order, and then grants the credit.
 func (a *attachment) withhold() (release func()) {
 	m := a.member
 	m.mu.Lock()

@@ -5,7 +5,7 @@
 // that apply the same log reach the same state. It reports through three interfaces:
 //
 //   - The [Dispatcher] receives an [Event] for each change that affects delivery.
-//   - The [Proposer] returns the [Proposal] of an entry, in which Apply records the results.
+//   - The [Proposer] finds the pending [Proposal] for a committed entry; Apply stores the results in it.
 //   - The [Completer] writes KV state and answers the proposal.
 //
 // At a flush command the [Machine] copies its tables into a [Snapshot], which package

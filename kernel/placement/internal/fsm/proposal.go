@@ -5,8 +5,8 @@ import "github.com/trivium-mq/trivium/kernel"
 // Proposer tracks the entries that this process has proposed. Only RequestFlush and
 // SendDue are called without the Machine's lock.
 type Proposer interface {
-	// Take ends the tracking of the entry with this header and returns its proposal, or
-	// nil if this process does not await it.
+	// Take removes and returns the pending proposal whose entry header has this boot ID and
+	// counter. It returns nil if no caller in this process waits for that entry.
 	Take(boot, counter uint64) Proposal
 	// Reached reports that all entries before term are applied.
 	Reached(term uint64)

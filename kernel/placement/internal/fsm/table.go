@@ -157,7 +157,7 @@ func (s *ShareGroup) info() GroupInfo {
 	return GroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, Spec: s.spec}
 }
 
-// part returns the partition of an index, or nil.
+// part returns the topic's partition with the given index, or nil.
 func (t *Topic) part(index int32) *Partition {
 	i, ok := slices.BinarySearchFunc(t.parts, index, func(p *Partition, x int32) int { return cmp.Compare(p.Index, x) })
 	if !ok {
@@ -263,7 +263,8 @@ type CompactedPartition struct {
 	Settings  kernel.Compaction
 }
 
-// CompactedFrom lists the compacted partitions by ID, starting at first and wrapping around.
+// CompactedFrom returns the partitions that have log compaction enabled, ordered by ID, starting
+// at first and wrapping around.
 func (tb *table) CompactedFrom(first PartitionID) []CompactedPartition {
 	tb.mu.RLock()
 	list := slices.Collect(maps.Values(tb.compacted))

@@ -30,8 +30,9 @@ func (w *Writer) Kept() []Files {
 	return slices.Clone(w.kept)
 }
 
-// clean deletes files that no retained checkpoint needs. The log is kept from the older
-// checkpoint, for fallback. Failures only cost disk space until the next call.
+// clean deletes files that no retained checkpoint needs. The Raft log is kept from the older
+// checkpoint on, so that recovery can use that one if the newer is corrupt. Failures only cost
+// disk space until the next call.
 func (w *Writer) clean(kept []Files) {
 	kept, oldest := w.withHolds(kept)
 	if err := w.Machine.Log().Sweep(Manifests(kept)...); err != nil {
