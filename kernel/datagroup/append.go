@@ -307,6 +307,7 @@ func (g *group) openAppends() (*appendStream, error) {
 	defer time.AfterFunc(openTimeout, cancel).Stop()
 	stream, err := g.streams().Append(ctx)
 	if err == nil {
+		_ = stream.Send(&datagrouppb.AppendBatch{Client: g.client.id}) // Recv gets the cause
 		_, err = stream.Recv()
 	}
 	if err != nil {

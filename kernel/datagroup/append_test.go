@@ -87,6 +87,43 @@ func TestAppendsWaitOutPressure(t *testing.T) {
 	}
 }
 
+// An append from a broken stream is not stored after one from the stream that replaced it.
+func TestNewStreamDoesNotOvertakeBrokenOne(t *testing.T) {
+	c := newCluster(t)
+	var (
+		started   = make(chan struct{})
+		overtaken = make(chan struct{})
+		stored    = make(chan int, 2) // value sizes
+	)
+	c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) error {
+		if size := len(a.Record.Value); size == 1 {
+			close(started)
+			select {
+			case <-overtaken:
+			case <-time.After(200 * time.Millisecond):
+			}
+			stored <- size
+		} else {
+			stored <- size
+			close(overtaken)
+		}
+		return confirm(a, done, token)
+	})
+	var out outcomes
+	g := c.nodes[1].Group(group1)
+	appendValue(t, g, 1, &out, 0)
+	<-started
+	c.nodes[1].breakStreams()
+	out.await(t, 1)
+	appendValue(t, g, 2, &out, 1)
+	if err := out.await(t, 2)[1].Err; err != nil {
+		t.Fatalf("outcome of the append on the new stream = %v, want success", err)
+	}
+	if first := <-stored; first != 1 {
+		t.Errorf("first stored append = %d, want 1", first)
+	}
+}
+
 func TestUnreachableProcess(t *testing.T) {
 	c := newCluster(t)
 	g := c.nodes[0].group(kernel.Location{Process: 9})

@@ -26,12 +26,16 @@ type server struct {
 	stopAdmit context.CancelFunc
 	pauses    int
 	appending int                      // open append streams
+	appenders map[uint64]*appendServer // the latest append stream, by client
 	consumers map[uint64]*memberServer // by client
 	changed   notifier                 // a stream has ended or confirmed the pause
 }
 
 func newServer(ctx context.Context, router *rpc.Router, g Group) *server {
-	s := &server{group: g, router: router, link: newLink(ctx, g.Join), consumers: make(map[uint64]*memberServer)}
+	s := &server{
+		group: g, router: router, link: newLink(ctx, g.Join),
+		appenders: make(map[uint64]*appendServer), consumers: make(map[uint64]*memberServer),
+	}
 	s.admit, s.stopAdmit = context.WithCancel(ctx)
 	return s
 }
@@ -104,24 +108,19 @@ func (s *server) apply(admission context.Context, a *Append, done kernel.Complet
 
 // Append implements datagrouppb.StreamsServer.
 func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
-	s.mu.Lock()
-	ctx, stop := context.WithCancel(s.admit)
-	s.appending++
-	s.mu.Unlock()
-	defer func() {
-		stop()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.appending--
-		s.changed.broadcast()
-	}()
+	hello, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	a := s.addAppender(hello.Client)
+	defer s.removeAppender(hello.Client, a)
+	ctx := a.ctx
 	if ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}
 	if err := stream.Send(&datagrouppb.AppendOutcomes{}); err != nil {
 		return err
 	}
-	a := &appendServer{server: s, ctx: ctx, stop: stop, wake: make(chan struct{}, 1)}
 	go a.receive(stream)
 	for stopped := ctx.Done(); ; {
 		select {
@@ -146,12 +145,45 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 	}
 }
 
+// addAppender registers an append stream and stops the client's previous one. The client may have
+// given up on that stream before this node noticed, and the appends still buffered in it must not be
+// stored after later ones.
+func (s *server) addAppender(client uint64) *appendServer {
+	a := &appendServer{server: s, wake: make(chan struct{}, 1), applying: new(sync.Mutex)}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a.ctx, a.stop = context.WithCancel(s.admit)
+	if previous := s.appenders[client]; previous != nil {
+		previous.stop()
+		a.applying = previous.applying
+	}
+	s.appenders[client] = a
+	s.appending++
+	return a
+}
+
+// removeAppender stops an append stream and removes it once it applies nothing.
+func (s *server) removeAppender(client uint64, a *appendServer) {
+	a.stop()
+	a.applying.Lock()
+	defer a.applying.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.appenders[client] == a {
+		delete(s.appenders, client)
+	}
+	s.appending--
+	s.changed.broadcast()
+}
+
 // appendServer is the leader's side of an append stream.
 type appendServer struct {
 	server *server
 	ctx    context.Context // once it has ended, no further append is applied
 	stop   context.CancelFunc
 	wake   chan struct{}
+	// applying is held while a batch is applied. All streams of a client share it.
+	applying *sync.Mutex
 
 	mu      sync.Mutex
 	pending int // appends that may have been applied and have no outcome
@@ -168,11 +200,12 @@ func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
 		decoded decodedAppend
 		number  uint64
 	)
-	for {
+	for a.ctx.Err() == nil {
 		batch, err := stream.Recv()
 		if err != nil || a.server.group.Wait(a.ctx.Done()) != nil {
 			return
 		}
+		a.applying.Lock()
 		for _, msg := range batch.Appends {
 			if msg.Targets != nil {
 				slots[msg.Slot] = decodeTargets(msg.Targets)
@@ -189,9 +222,10 @@ func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
 				a.Flush()
 			}
 			if number++; a.ctx.Err() != nil {
-				return
+				break
 			}
 		}
+		a.applying.Unlock()
 	}
 }
 

@@ -136,8 +136,11 @@ func (QoS2Call_Kind) EnumDescriptor() ([]byte, []int) {
 }
 
 type AppendBatch struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Appends       []*Append              `protobuf:"bytes,1,rep,name=appends,proto3" json:"appends,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Appends []*Append              `protobuf:"bytes,1,rep,name=appends,proto3" json:"appends,omitempty"`
+	// client identifies the node's datagroup.Client in the first message, which has no appends. A new
+	// stream replaces its previous one.
+	Client        uint64 `protobuf:"fixed64,2,opt,name=client,proto3" json:"client,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,6 +180,13 @@ func (x *AppendBatch) GetAppends() []*Append {
 		return x.Appends
 	}
 	return nil
+}
+
+func (x *AppendBatch) GetClient() uint64 {
+	if x != nil {
+		return x.Client
+	}
+	return 0
 }
 
 type Append struct {
@@ -1790,9 +1800,10 @@ var File_kernel_datagroup_datagrouppb_stream_proto protoreflect.FileDescriptor
 
 const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
-	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"B\n" +
+	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"Z\n" +
 	"\vAppendBatch\x123\n" +
-	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\"\xfb\x01\n" +
+	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
+	"\x06client\x18\x02 \x01(\x06R\x06client\"\xfb\x01\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
 	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +
