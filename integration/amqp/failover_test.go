@@ -1,7 +1,9 @@
 package amqp
 
 import (
+	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -51,15 +53,17 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	harness.Must(t, con.Qos(5, 0, false))
 	deliveries, err := con.Consume("q", "", false, false, false, false, nil)
 	harness.Must(t, err)
-	over := make(chan struct{})
+	// Both goroutines end before the connection is closed, so that a failure reports only its cause.
+	var clients sync.WaitGroup
+	t.Cleanup(clients.Wait)
+	publishing, stopPublishing := context.WithCancel(t.Context())
+	defer stopPublishing()
 	published := make(chan int, 1)
-	go func() {
+	clients.Go(func() {
 		for i := 0; ; i++ {
-			select {
-			case <-over:
+			if publishing.Err() != nil {
 				published <- i
 				return
-			default:
 			}
 			if err := pub.Publish("", "q", true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: fmt.Append(nil, i)}); err != nil {
 				t.Errorf("publish %d: %v", i, err)
@@ -67,14 +71,21 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 				return
 			}
 		}
-	}()
+	})
 	seen := make(chan map[string]bool, 1)
 	wanted := make(chan int, 1)
-	go func() {
+	clients.Go(func() {
 		bodies, unacked, want := map[string]bool{}, 0, -1
+		defer func() { seen <- bodies }()
 		for want < 0 || len(bodies) < want {
 			select {
-			case d := <-deliveries:
+			case <-t.Context().Done():
+				return
+			case d, ok := <-deliveries:
+				if !ok {
+					t.Errorf("the consumer ended after %d messages, want it to continue", len(bodies))
+					return
+				}
 				bodies[string(d.Body)] = true
 				if unacked++; unacked == 5 {
 					if err := d.Ack(true); err != nil {
@@ -85,17 +96,15 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 			case want = <-wanted:
 			case <-time.After(harness.Timeout):
 				t.Errorf("%d of %d were consumed", len(bodies), want)
-				seen <- bodies
 				return
 			}
 		}
-		seen <- bodies
-	}()
+	})
 	for range 20 {
 		s.StepDown()
 		s.Lead()
 	}
-	close(over)
+	stopPublishing()
 	n := <-published
 	for i := range n {
 		select {
