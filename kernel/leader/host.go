@@ -69,7 +69,8 @@ type Host struct {
 
 	mu       sync.Mutex // acquired before Leader.mu
 	leaders  map[kernel.Location]*Leader
-	advanced chan struct{} // closed and replaced when revision changes
+	advanced chan struct{}            // closed and replaced when revision changes
+	starts   map[uint32]*sync.RWMutex // see startLock
 }
 
 // NewHost returns a host without leaders.
@@ -80,7 +81,10 @@ func NewHost(cfg Config) *Host {
 	if cfg.RejoinWait <= 0 {
 		cfg.RejoinWait = 10 * time.Second
 	}
-	h := &Host{cfg: cfg, hasPeers: hasPeers, hasLease: (*placement.Group).HasLease, leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{})}
+	h := &Host{
+		cfg: cfg, hasPeers: hasPeers, hasLease: (*placement.Group).HasLease,
+		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
+	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.unwatch = cfg.View.Watch(h.observe)
 	h.revision.CompareAndSwap(0, cfg.View.Revision())
@@ -206,11 +210,14 @@ func (h *Host) Leader(loc kernel.Location) (*Leader, bool) {
 
 // Yield prepares a planned leadership transfer, so that it causes no nacks and few
 // redeliveries: it pauses appends and deliveries, and commits the acks that arrive shortly after.
-// Call resume after the transfer, whether or not it succeeded.
+// A leader that does not serve yet waits. Call resume once after the transfer, whether or not it
+// succeeded.
 func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
+	start := h.startLock(id)
+	start.RLock()
 	l, ok := h.Leader(kernel.Location{Group: id})
 	if !ok {
-		return func() {}
+		return start.RUnlock
 	}
 	resumeAppends := h.groups.Pause(ctx, l.location)
 	l.delayed.await(ctx.Done())
@@ -218,12 +225,24 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 	l.awaitAcks(ctx)
 	l.store.CommitAcks(ctx)
 	return func() {
+		defer start.RUnlock()
 		l.store.PauseDelivery(false)
 		// After a transfer the term ends a moment later, and appends would fail until then.
-		if leads, _ := l.store.Raft().Leader(); leads {
+		if leads(l.store) {
 			resumeAppends()
 		}
 	}
+}
+
+// startLock returns the lock that a group's leader holds while it starts to serve. Leadership
+// transfers hold it for reading, because Raft would reject the appends that the leader admits.
+func (h *Host) startLock(group uint32) *sync.RWMutex {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.starts[group] == nil {
+		h.starts[group] = new(sync.RWMutex)
+	}
+	return h.starts[group]
 }
 
 // observe is the view's watcher.

@@ -52,10 +52,16 @@ func newLeader(h *Host, loc kernel.Location, store *placement.Group, term uint64
 
 // run serves until the term ends. What it does first takes the same time for any number of topics.
 func (l *Leader) run() {
-	if l.store.WaitReady(l.ctx) != nil || l.ctx.Err() != nil {
+	if l.store.WaitReady(l.ctx) != nil {
 		return
 	}
 	h := l.host
+	start := h.startLock(l.location.Group)
+	start.Lock()
+	if l.ctx.Err() != nil || !leads(l.store) {
+		start.Unlock()
+		return
+	}
 	if h.hasPeers(l.store) {
 		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
 		l.store.DeferElections(l.term)
@@ -67,12 +73,24 @@ func (l *Leader) run() {
 	}
 	h.router.Register(l.ctx, l.location, &datagrouppb.Group_ServiceDesc, service{l})
 	h.groups.SetLocal(l.ctx, l.location, l)
+	start.Unlock()
 	l.verify()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, g := range l.groups {
 		g.stopTimer()
 	}
+}
+
+// leads reports whether this node leads a group. After a leadership transfer it returns false
+// a moment before the term's context ends.
+func leads(store *placement.Group) bool {
+	raft := store.Raft()
+	if raft == nil {
+		return true
+	}
+	isLeader, _ := raft.Leader()
+	return isLeader
 }
 
 // hasPeers reports whether another node can lead a group.

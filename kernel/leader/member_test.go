@@ -61,6 +61,35 @@ func TestYieldPausesDelivery(t *testing.T) {
 	in.want(t, "a")
 }
 
+// Raft rejects appends during a transfer, so a leader that was not ready to be paused must not
+// start to admit them.
+func TestYieldDelaysNewLeader(t *testing.T) {
+	f := newFixture(t)
+	l, _ := f.host.Leader(location)
+	f.host.Lead(1, nil, 0)
+	resume := f.host.Yield(soon(t), 1)
+	f.host.Lead(1, f.store, l.Term())
+	until(t, "the new leader serves or waits for the transfer", func() bool {
+		if _, serves := f.host.Leader(location); serves {
+			return true
+		}
+		start := f.host.startLock(1)
+		if !start.TryRLock() {
+			return true
+		}
+		start.RUnlock()
+		return false
+	})
+	if _, serves := f.host.Leader(location); serves {
+		t.Error("the new leader serves during a transfer, want it to wait")
+	}
+	resume()
+	until(t, "the leader serves after the failed transfer", func() bool {
+		_, serves := f.host.Leader(location)
+		return serves
+	})
+}
+
 func TestRepeatedPurgeSparesNewerRecords(t *testing.T) {
 	f := newFixture(t)
 	q := f.declare("q", kernel.Queue{})
