@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -16,7 +17,12 @@ import (
 // applied.
 func TestChaos(t *testing.T) {
 	slow.Skip(t)
+	// The fake clock keeps a busy machine from adding failovers after the repair.
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
+	synctest.Test(t, func(t *testing.T) { testChaos(t, rng) })
+}
+
+func testChaos(t *testing.T, rng *rand.Rand) {
 	c := newCluster(t, nodeOptions{keep: 4 << 10, fileSize: 32 << 10})
 	confirmed := map[string]bool{}
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -48,7 +54,17 @@ func TestChaos(t *testing.T) {
 	for _, n := range c.nodes {
 		c.net.Rejoin(n.id)
 	}
+	// A leader from before the repair may still lose its leadership.
 	lead := c.leader(t, 0, 1, 2)
+	for deadline := time.Now().Add(waitTimeout); ; lead = c.leader(t, 0, 1, 2) {
+		err := c.nodes[lead].group.Barrier(t.Context())
+		if err == nil {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("barrier after the repair: %v", err)
+		}
+	}
 	c.nodes[lead].propose(t, "last", 10, 10)
 	c.waitEqual(t, c.leader(t, 0, 1, 2), 0, 1, 2)
 	if _, count, _ := c.nodes[lead].machine.state(); count < uint64(len(confirmed)) {

@@ -28,6 +28,11 @@ type Group struct {
 	stopped  bool           // guarded by gate; no more requests are accepted
 	inflight sync.WaitGroup // requests that the library has not completed
 
+	// A restarted library replays the log from the checkpoint, including the entries up to
+	// replayEnd that the machine already has. startMu keeps them from being truncated meanwhile.
+	startMu   sync.Mutex
+	replayEnd uint64
+
 	collector collector
 	verifier  verifier
 	lease     *Lease
@@ -97,18 +102,30 @@ func (g *Group) start(c checkpoint.Meta) error {
 		g.store.quiet.Store(g.lease.now() + g.lease.length)
 	}
 	g.store.self = trans.EncodePeer(raft.ServerID(g.cfg.NodeID), trans.LocalAddr())
-	r, err := raft.NewRaft(g.raftConfig(), g.fsm, g.store, g.store, snapshots{g.cfg.Checkpoints}, trans)
+	r, err := g.newLibrary(trans)
 	if err != nil {
 		closeTransport(trans)
 		return err
+	}
+	g.electSole(r, trans)
+	return nil
+}
+
+// newLibrary starts a library instance and makes it the current one.
+func (g *Group) newLibrary(trans raft.Transport) (*raft.Raft, error) {
+	g.startMu.Lock()
+	defer g.startMu.Unlock()
+	g.replayEnd = g.AppliedIndex()
+	r, err := raft.NewRaft(g.raftConfig(), g.fsm, g.store, g.store, snapshots{g.cfg.Checkpoints}, trans)
+	if err != nil {
+		return nil, err
 	}
 	r.RegisterObserver(raft.NewObserver(g.observed, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	}))
 	g.raft.Store(r)
-	g.electSole(r, trans)
-	return nil
+	return r, nil
 }
 
 func (g *Group) transport() (raft.Transport, error) {

@@ -91,6 +91,11 @@ func (g *Group) TruncatePrefix(index uint64) error {
 		return fmt.Errorf("raftgroup: cannot truncate to %d: the newest checkpoint is at %d", index, NewestCheckpoint(g.cfg.Checkpoints).Index)
 	}
 	g.fsm.forget(index)
+	g.startMu.Lock()
+	defer g.startMu.Unlock()
+	if replayed := g.raft.Load().AppliedIndex(); replayed < g.replayEnd {
+		index = min(index, replayed) // the library panics if an entry that it needs is missing
+	}
 	if err := TruncatePrefix(g.cfg.Group, index, g.keepBytes()); err != nil {
 		return fmt.Errorf("raftgroup: truncate log of group %d: %w", g.cfg.Group.ID(), err)
 	}
