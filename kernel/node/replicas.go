@@ -205,6 +205,7 @@ func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
 // yieldTime is how long clients get to detach before a leadership transfer.
 const yieldTime = 500 * time.Millisecond
 
-// flushTime is how long a transfer waits for pending acks. On a slower disk those
-// messages are redelivered.
-const flushTime = 200 * time.Millisecond
+// flushTime is how long a transfer waits for pending publishes and acks. On a slower disk
+// the publishes fail and the messages are redelivered. With yieldTime it must leave time for
+// the transfer within transferTimeout.
+const flushTime = 800 * time.Millisecond
