@@ -256,12 +256,15 @@ func TestUnreadResponses(t *testing.T) {
 
 // TestTotalBacklog checks that each connection buffers less when the output budget is
 // exceeded.
-func TestTotalBacklog(t *testing.T) {
+func TestTotalBacklog(t *testing.T) { synctest.Test(t, testTotalBacklog) }
+
+func testTotalBacklog(t *testing.T) {
 	r := newRig(t, Limits{SubscriberBuffer: 1 << 20, OutTotal: 1 << 20})
 	p, _ := r.connect(v5("a"))
 	p.subscribe(wire.Filter{Name: "x", QoS: 0})
 	q, _ := r.connect(v5("b"))
 	q.subscribe(wire.Filter{Name: "x", QoS: 0})
+	synctest.Wait() // until shortly after SUBACK, messages wait outside the backlog
 	big := string(make([]byte, 1<<10))
 	for range 2000 {
 		live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "0"))
