@@ -67,14 +67,15 @@ type Config struct {
 
 // Catalog is this node's replica of the catalog. It is safe for concurrent use.
 type Catalog struct {
-	cfg   Config
-	store *checkpoint.Store
-	group *raftgroup.Group
-	log   replicator // group, or a simulator in tests
-	boot  uint64
-	view  atomic.Pointer[view]
-	size  atomic.Int64 // bytes of the newest checkpoint
-	start time.Time    // origin of the Raft lease's clock
+	cfg      Config
+	store    *checkpoint.Store
+	group    *raftgroup.Group
+	log      replicator // group, or a simulator in tests
+	boot     uint64
+	view     atomic.Pointer[view]
+	size     atomic.Int64  // bytes of the newest checkpoint
+	notified atomic.Uint64 // see Notified
+	start    time.Time     // origin of the Raft lease's clock
 
 	since  int64 // bytes applied since the last checkpoint; owned by Apply
 	broken bool  // an entry was undecodable, so later ones are not applied; owned by Apply
@@ -166,6 +167,7 @@ func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 }
 
 func (c *Catalog) notify(before, after *catalog.State, changes []catalog.Op) {
+	c.notified.Store(after.Revision())
 	if c.cfg.OnApply != nil {
 		c.cfg.OnApply(before, after, changes)
 	}
@@ -190,6 +192,10 @@ func (c *Catalog) State() *catalog.State { return c.view.Load().state }
 
 // Revision returns the revision of State.
 func (c *Catalog) Revision() uint64 { return c.State().Revision() }
+
+// Notified returns the last revision that was passed to Config.OnApply. It exceeds Revision while
+// that call runs, so code that reacts to the call must wait for it before it reads State.
+func (c *Catalog) Notified() uint64 { return c.notified.Load() }
 
 // Do commits ops as one command and returns once it is applied locally. After an op's
 // error (see package catalog) or CodeUnavailable, nothing has changed. After CodeUnknown

@@ -20,6 +20,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -44,6 +45,8 @@ type testNode struct {
 	transport *raft.InmemTransport
 	noCalls   atomic.Bool   // calls from and to the node fail
 	endedAs   atomic.Uint32 // last argument of OnEnded
+
+	onNextApply atomic.Pointer[func(*catalog.State)]
 }
 
 // newCluster returns once every node has a lease.
@@ -79,6 +82,11 @@ func (n *testNode) openCatalog(servers []raftgroup.Server) {
 	n.catalog, err = metasvc.Open(metasvc.Config{
 		WAL: log, FS: fs, Dir: "/catalog", NodeID: n.id, Bootstrap: servers, Logger: zerolog.Nop(),
 		Transport: func() (raft.Transport, error) { return n.transport, nil },
+		OnApply: func(_, after *catalog.State, _ []catalog.Op) {
+			if fn := n.onNextApply.Swap(nil); fn != nil {
+				(*fn)(after)
+			}
+		},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -55,6 +55,27 @@ func (c *testCluster) checkFresh(revision uint64) {
 	}
 }
 
+// An update that reacts to a change in the view must see that change, because one that adds no
+// ops is never checked for conflicts.
+func TestUpdateSeesChangeThatIsBeingApplied(t *testing.T) {
+	withCluster(t, 1, func(t *testing.T, c *testCluster) {
+		n, seen := c.nodes[0], make(chan int, 1)
+		react := func(*catalog.State) {
+			go n.update(t, func(tx *Tx) error {
+				seen <- counter(tx.State, "k")
+				return nil
+			})
+			synctest.Wait()
+		}
+		n.onNextApply.Store(&react)
+		n.update(t, increment("k"))
+		if got := <-seen; got != 1 {
+			t.Errorf("counter read by the second update = %d, want 1", got)
+		}
+		synctest.Wait()
+	})
+}
+
 func TestConflictingUpdatesAreSerialized(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		start := time.Now()

@@ -48,6 +48,10 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 			return 0, err
 		}
 	}
+	// The caller may have seen a change in the view, which is updated before State.
+	if err := c.AwaitRevision(ctx, c.cfg.Catalog.Notified()); err != nil {
+		return 0, err
+	}
 	for locked := false; ; {
 		tx := &Tx{State: c.State(), locks: lockSet{}}
 		if err := fn(tx); err != nil {
