@@ -191,7 +191,7 @@ func (c *conn) unsubscribe(body []byte) error {
 }
 
 // unsubscribeBatch is the number of subscriptions that are removed with one commit.
-const unsubscribeBatch = 128
+const unsubscribeBatch = 256
 
 // unsubscribeAll removes subscriptions from the session and from the connection.
 func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
