@@ -28,6 +28,7 @@ type amqpClient struct {
 	nacked    atomic.Int64
 	count     atomic.Int64 // confirmed
 	seen      *sync.Map    // bodies consumed by all clients
+	first     atomic.Int64 // bodies that this client added to seen
 	events    chan string
 	own       string
 }
@@ -58,7 +59,9 @@ func (k *amqpClient) consume() {
 	harness.Must(k.t, err)
 	go func() {
 		for d := range work {
-			k.seen.Store(string(d.Body), true)
+			if _, again := k.seen.Swap(string(d.Body), true); !again {
+				k.first.Add(1)
+			}
 			if d.Ack(false) != nil {
 				return
 			}
@@ -217,10 +220,21 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 	consumed(t, clients, &seen)
 }
 
-// consumed waits until all that was confirmed has been consumed.
+// consumed waits until every confirmed message has been consumed. The consumers are slower than
+// the publishers, so it fails only when they have stopped receiving new messages.
 func consumed(t *testing.T, clients []*amqpClient, seen *sync.Map) {
 	t.Helper()
-	until := time.Now().Add(recoveryTimeout)
+	distinct, until := int64(0), time.Now().Add(recoveryTimeout)
+	progresses := func() bool {
+		n := int64(0)
+		for _, k := range clients {
+			n += k.first.Load()
+		}
+		if n > distinct {
+			distinct, until = n, time.Now().Add(recoveryTimeout)
+		}
+		return time.Now().Before(until)
+	}
 	for _, k := range clients {
 		total := 0
 		k.confirmed.Range(func(body, _ any) bool {
@@ -229,8 +243,8 @@ func consumed(t *testing.T, clients []*amqpClient, seen *sync.Map) {
 				if _, ok := seen.Load(body); ok {
 					return true
 				}
-				if time.Now().After(until) {
-					t.Errorf("%s was confirmed, and is lost", body)
+				if !progresses() {
+					t.Errorf("%s was confirmed, and is lost: no new message arrived for %v after %d", body, recoveryTimeout, distinct)
 					return false
 				}
 				pause(context.Background(), 10*time.Millisecond)
