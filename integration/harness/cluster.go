@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
 )
@@ -239,10 +240,28 @@ func (n *Node) Stop() (code int, err error) {
 	return n.terminate()
 }
 
-// Pause suspends the process with SIGSTOP.
+// Pause suspends the process with SIGSTOP and waits until the signal has taken effect. Until one
+// thread handles it, which may be blocked in fsync, the others keep running.
 func (n *Node) Pause() error {
 	n.paused.Store(true)
-	return n.cmd.Process.Signal(syscall.SIGSTOP)
+	if err := n.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	for deadline := time.Now().Add(Timeout); stopPending(n.cmd.Process.Pid); <-time.After(time.Millisecond) {
+		if time.Now().After(deadline) {
+			return fmt.Errorf("node %d is still running %v after SIGSTOP", n.ID, Timeout)
+		}
+	}
+	return nil
+}
+
+// stopPending reports whether a process has threads and none has stopped. It is false without /proc.
+func stopPending(pid int) bool {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid)) // the pattern is valid
+	return len(files) > 0 && !slices.ContainsFunc(files, func(name string) bool {
+		status, _ := os.ReadFile(name) // the thread may have exited
+		return strings.Contains(string(status), "State:\tT")
+	})
 }
 
 // Continue resumes a paused process.
