@@ -203,10 +203,14 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	if _, ok, err := ch.Get("depth", true); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
-	metrics := string(get(t, b, "/metrics", http.StatusOK))
+	var metrics string
+	harness.Wait(t, harness.Timeout, "trivium_queue_messages_ready 4", func() bool { // gauges are updated after the delivery
+		metrics = string(get(t, b, "/metrics", http.StatusOK))
+		return strings.Contains(metrics, "trivium_queue_messages_ready 4\n") && strings.Contains(metrics, "trivium_queue_messages_unacked 0\n")
+	})
 	for _, want := range []string{
 		`trivium_messages_received_total{protocol="amqp"} 5`, `trivium_messages_delivered_total{protocol="amqp"} 1`,
-		`trivium_messages_settled_total{protocol="amqp"} 1`, `trivium_queue_messages_ready 4`,
+		`trivium_messages_settled_total{protocol="amqp"} 1`,
 		`trivium_commit_seconds_bucket{group="1",le="0.001"}`, "trivium_wal_syncs_total",
 	} {
 		if !strings.Contains(metrics, want) {
