@@ -240,8 +240,8 @@ func (n *Node) Stop() (code int, err error) {
 	return n.terminate()
 }
 
-// Pause suspends the process with SIGSTOP and waits until the signal has taken effect. Until one
-// thread handles it, which may be blocked in fsync, the others keep running.
+// Pause suspends the process with SIGSTOP and waits until the signal has taken effect. The process
+// keeps running until one of its threads handles the signal, and that thread may be blocked in fsync.
 func (n *Node) Pause() error {
 	n.paused.Store(true)
 	if err := n.cmd.Process.Signal(syscall.SIGSTOP); err != nil {

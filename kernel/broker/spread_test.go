@@ -58,7 +58,7 @@ func checkSpread(t *testing.T, b *Broker, name string, want ...int) *kernel.Topi
 	return topic
 }
 
-// produceToEach appends records to the partitions with index first or higher. Partition p gets p+1.
+// produceToEach appends p+1 records to each partition p, starting at partition first.
 func produceToEach(t *testing.T, c *Conn, topic *kernel.Topic, first int32) {
 	t.Helper()
 	p := publisher(t, c)

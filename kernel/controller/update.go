@@ -48,7 +48,8 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 			return 0, err
 		}
 	}
-	// The caller may have seen a change in the view, which is updated before State.
+	// Catalog watchers are notified of a change before State includes it. Wait for that change,
+	// because the caller may be reacting to it.
 	if err := c.AwaitRevision(ctx, c.cfg.Catalog.Notified()); err != nil {
 		return 0, err
 	}

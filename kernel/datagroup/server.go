@@ -145,9 +145,9 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 	}
 }
 
-// addAppender registers an append stream and stops the client's previous one. The client may have
-// given up on that stream before this node noticed, and the appends still buffered in it must not be
-// stored after later ones.
+// addAppender registers an append stream and stops the previous stream from the same node. That
+// node may have reconnected before this one detected the disconnect. Appends that are still buffered
+// in the old stream must not be stored after those of the new one.
 func (s *server) addAppender(client uint64) *appendServer {
 	a := &appendServer{server: s, wake: make(chan struct{}, 1), applying: new(sync.Mutex)}
 	s.mu.Lock()

@@ -234,8 +234,8 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 	}
 }
 
-// startLock returns the lock that a group's leader holds while it starts to serve. Leadership
-// transfers hold it for reading, because Raft would reject the appends that the leader admits.
+// startLock returns the lock that a group's leader holds while it starts to serve. Yield holds it
+// for reading, so that no leader starts during a leadership transfer, when Raft rejects appends.
 func (h *Host) startLock(group uint32) *sync.RWMutex {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -61,8 +61,8 @@ func TestYieldPausesDelivery(t *testing.T) {
 	in.want(t, "a")
 }
 
-// Raft rejects appends during a transfer, so a leader that was not ready to be paused must not
-// start to admit them.
+// A newly elected leader must not start to accept publishes during a leadership transfer, because
+// Raft would reject them.
 func TestYieldDelaysNewLeader(t *testing.T) {
 	f := newFixture(t)
 	l, _ := f.host.Leader(location)

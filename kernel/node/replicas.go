@@ -205,7 +205,7 @@ func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
 // yieldTime is how long clients get to detach before a leadership transfer.
 const yieldTime = 500 * time.Millisecond
 
-// flushTime is how long a transfer waits for pending publishes and acks. On a slower disk
-// the publishes fail and the messages are redelivered. With yieldTime it must leave time for
-// the transfer within transferTimeout.
+// flushTime is how long a leadership transfer waits for pending publishes and acks to commit.
+// After that the publishes may fail and the acked messages may be redelivered. The sum of
+// yieldTime and flushTime must be less than transferTimeout.
 const flushTime = 800 * time.Millisecond

@@ -17,8 +17,8 @@ import (
 // applied.
 func TestChaos(t *testing.T) {
 	slow.Skip(t)
-	// The fake clock keeps a busy machine from adding failovers after the repair.
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
+	// With a fake clock, a slow test machine cannot cause election timeouts.
 	synctest.Test(t, func(t *testing.T) { testChaos(t, rng) })
 }
 
@@ -54,7 +54,7 @@ func testChaos(t *testing.T, rng *rand.Rand) {
 	for _, n := range c.nodes {
 		c.net.Rejoin(n.id)
 	}
-	// A leader from before the repair may still lose its leadership.
+	// A leader that was partitioned may not have stepped down yet.
 	lead := c.leader(t, 0, 1, 2)
 	for deadline := time.Now().Add(waitTimeout); ; lead = c.leader(t, 0, 1, 2) {
 		err := c.nodes[lead].group.Barrier(t.Context())
@@ -62,7 +62,7 @@ func testChaos(t *testing.T, rng *rand.Rand) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("barrier after the repair: %v", err)
+			t.Fatalf("barrier after all nodes were reconnected: %v", err)
 		}
 	}
 	c.nodes[lead].propose(t, "last", 10, 10)

@@ -28,8 +28,9 @@ type Group struct {
 	stopped  bool           // guarded by gate; no more requests are accepted
 	inflight sync.WaitGroup // requests that the library has not completed
 
-	// A restarted library replays the log from the checkpoint, including the entries up to
-	// replayEnd that the machine already has. startMu keeps them from being truncated meanwhile.
+	// When hashicorp/raft is restarted, it reads the log again from the newest checkpoint, although
+	// the state machine has applied it up to replayEnd. TruncatePrefix must keep the entries that
+	// it has yet to read. startMu guards replayEnd and excludes truncation during the restart.
 	startMu   sync.Mutex
 	replayEnd uint64
 
