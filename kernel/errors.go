@@ -44,9 +44,8 @@ type Error struct {
 // Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also
 // matches a copy from another node.
 var (
-	ErrQueueFull  = &Error{Code: CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
-	ErrMemoryFull = &Error{Code: CodeLimit, Detail: "the memory limit for non-durable queues is reached (memory.volatile)"}
-	ErrBusy       = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
+	ErrQueueFull = &Error{Code: CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
+	ErrBusy      = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
 )
 
 // Error implements error.

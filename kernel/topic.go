@@ -144,7 +144,7 @@ type Topic struct {
 	ExpiresAt time.Time
 }
 
-// Volatile reports whether the topic's records are only in one process's memory.
+// Volatile reports whether the topic's records belong to one process and end with it.
 func (t *Topic) Volatile() bool { return t.Location.Process != 0 }
 
 // LocationOf returns the location of a partition, or t.Location if the partition does not exist.

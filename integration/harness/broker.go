@@ -32,9 +32,13 @@ type Broker struct {
 // Start starts a broker with extra arguments and ends it when the test ends.
 func Start(t testing.TB, args ...string) *Broker {
 	t.Helper()
+	return StartBinary(t, Binary(t), args...)
+}
+
+// StartBinary is like Start but runs the given build.
+func StartBinary(t testing.TB, bin string, args ...string) *Broker {
+	t.Helper()
 	at, err := freeAddresses()
-	Must(t, err)
-	bin, err := binary()
 	Must(t, err)
 	b := &Broker{Addresses: at, Dir: t.TempDir(), t: t}
 	b.process = process{bin: bin, args: append(serveArguments(at, b.Dir), args...)}

@@ -26,6 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/rpc"
@@ -91,12 +92,12 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	limits := cfg.Limits.Store
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
 	b.host = leader.NewHost(leader.Config{
-		View: b.View, Discards: discards, Logger: b.log, Now: cfg.Now, Limits: limits,
+		View: b.View, Discards: discards, Logger: b.log, Now: cfg.Now,
 		Barrier: func(ctx context.Context) (uint64, error) {
 			res, err := b.Controller.Do(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
 		},
-		Hold: func() error { return b.Node.Alarms.PublishError() }, OnFailure: func(err error) { b.Node.Fail(err) },
+		Volatile: func(id kernel.ProcessID) placement.Config { return b.Node.VolatileConfig(id) },
 	})
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{

@@ -36,10 +36,9 @@ type Config struct {
 	// their connection to it. 0 means 10 s.
 	RejoinWait time.Duration
 
-	// Limits, Hold and OnFailure configure the in-memory group; see placement.Config.
-	Limits    placement.Limits
-	Hold      func() error
-	OnFailure func(error)
+	// Volatile returns the configuration of a process's in-memory group, to which the host adds
+	// OnDeadLetters. Only OpenProcess needs it.
+	Volatile func(kernel.ProcessID) placement.Config
 }
 
 // Host runs a node's leaders. It is created before the node's replicas open.
@@ -166,12 +165,11 @@ func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID) {
 		return
 	}
 	h.workers.Go(func() {
-		store, err := placement.OpenVolatile(placement.Config{
-			Logger: h.cfg.Logger, Now: h.cfg.Now, Limits: h.cfg.Limits, Discards: h.cfg.Discards,
-			OnDeadLetters: func(b *placement.DeadLetterBatch) { h.DeadLetters(0, b) }, OnFailure: h.cfg.OnFailure, Hold: h.cfg.Hold,
-		})
+		cfg := h.cfg.Volatile(id)
+		cfg.OnDeadLetters = func(b *placement.DeadLetterBatch) { h.DeadLetters(0, b) }
+		store, err := placement.OpenVolatile(cfg)
 		if err != nil {
-			h.cfg.OnFailure(err)
+			cfg.OnFailure(err)
 			return
 		}
 		defer store.Close()

@@ -54,6 +54,9 @@ func (n *Node) disk() (free, floor int64) {
 	return max(free, 0), 0
 }
 
+// volatileGroup stands for the in-memory group in diskState. No data group has this ID.
+const volatileGroup = 0
+
 // diskState combines the replicas' reports into the node's disk alarm.
 type diskState struct {
 	mu          sync.Mutex

@@ -40,6 +40,9 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if n.Identity, n.lock, err = datadir.Open(fsys, dir, n.cfg.NodeID, join); err != nil {
 		return err
 	}
+	if err := datadir.RemoveScratch(fsys, dir); err != nil {
+		return err
+	}
 	if err := n.resumeRejoin(fsys, dir); err != nil {
 		return err
 	}

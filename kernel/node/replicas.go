@@ -174,6 +174,23 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) placement.Config {
 	}
 }
 
+// VolatileConfig returns the configuration of a process's in-memory group.
+func (n *Node) VolatileConfig(id kernel.ProcessID) placement.Config {
+	return placement.Config{
+		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache,
+		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards,
+		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
+		OnDisk: func(low bool, free, floor int64) {
+			n.updateDisk(func(d *diskState) {
+				// No other node can take this group over, so it blocks publishers like a leader.
+				include(d.low, volatileGroup, low)
+				include(d.leads, volatileGroup, low)
+				d.free, d.floor = free, floor
+			})
+		},
+	}
+}
+
 // yield prepares the planned transfer of a group's leadership. The caller must call resume
 // when the transfer has succeeded or failed.
 func (n *Node) yield(ctx context.Context, r Replica) (resume func()) {

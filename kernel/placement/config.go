@@ -16,9 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Config configures a data group. An in-memory group uses only Shards, Logger, Now,
-// Discards and Limits. The caller owns WAL, KV and Cache and closes them after the
-// group.
+// Config configures a data group. An in-memory group has no ID, WAL, KV, Budget or Raft;
+// see OpenVolatile. The caller owns WAL, KV and Cache and closes them after the group.
 type Config struct {
 	ID    uint32 // number of its Raft group; 0 is the catalog's
 	FS    vfs.FS
@@ -84,10 +83,9 @@ type Limits struct {
 	// InFlightBytes is the uncommitted size at which Wait delays publishers (default 16
 	// MiB). Append fails at four times this.
 	InFlightBytes int64
-	// VolatileBytes bounds the records of a volatile group, 256 MiB, and
-	// VolatilePartitionBytes those of one partition of it, 64 MiB.
-	VolatileBytes          int64
-	VolatilePartitionBytes int64
+	// VolatileBytes is the memory for the records of an in-memory group (default 64 MiB).
+	// At half of it the records are written to disk, and at all of it Wait delays publishers.
+	VolatileBytes int64
 	// FlushBytes is how much log is replayed at most after a restart: a flush is
 	// due when that much has been applied since the last one, 64 MiB.
 	FlushBytes int64
@@ -113,8 +111,7 @@ func (l Limits) withDefaults() Limits {
 		l.RecordBytes = 16<<20 + 512<<10
 	}
 	def(&l.InFlightBytes, 16<<20)
-	def(&l.VolatileBytes, 256<<20)
-	def(&l.VolatilePartitionBytes, 64<<20)
+	def(&l.VolatileBytes, 64<<20)
 	def(&l.FlushBytes, 64<<20)
 	def(&l.DiskFloor, 192<<20)
 	def(&l.ScrubRate, 4<<20)

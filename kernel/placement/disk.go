@@ -7,7 +7,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// disk monitors free space on a durable group's volume. Publishes are refused while it
+// disk monitors free space on a group's volume. Publishes are refused while it
 // is low, which leaves space for flushes, acks, checkpoints and KV writes. The zero
 // value is never low.
 type disk struct {
@@ -19,22 +19,25 @@ type disk struct {
 	// writeFailed reports that a write ran out of space despite the reported free bytes,
 	// as with quotas. It may be nil.
 	writeFailed func() bool
-	leads       func() bool // only the leader refuses publishes; nil means always
-	low         atomic.Bool
-	notifyMu    sync.Mutex   // held from a change of low until notify returns
-	statFailed  atomic.Bool  // the free-space query failed
-	freeBytes   atomic.Int64 // free bytes at the last check
-	seen        uint64       // log size at the last check by wrote
+	// unused reports that the group needs no disk space at present, so that the disk does
+	// not count as low. It may be nil.
+	unused     func() bool
+	leads      func() bool // only the leader refuses publishes; nil means always
+	low        atomic.Bool
+	notifyMu   sync.Mutex   // held from a change of low until notify returns
+	statFailed atomic.Bool  // the free-space query failed
+	freeBytes  atomic.Int64 // free bytes at the last check
+	seen       uint64       // log size at the last check by wrote
 }
 
 // diskCheckBytes is the log growth that triggers a check.
 const diskCheckBytes = 8 << 20
 
-// open begins to watch the volume of a group's directory. floor is in bytes.
-func (d *disk) open(cfg Config, floor int64) {
+// open begins to watch the volume of an existing directory. floor is in bytes.
+func (d *disk) open(cfg Config, dir string, floor int64) {
 	d.logger, d.floor, d.notify = cfg.Logger, floor, cfg.OnDisk
-	d.free = func() (int64, error) { return cfg.FS.Free(cfg.Dir) }
-	if size, err := cfg.FS.Capacity(cfg.Dir); err == nil {
+	d.free = func() (int64, error) { return cfg.FS.Free(dir) }
+	if size, err := cfg.FS.Capacity(dir); err == nil {
 		d.floor = min(floor, size/4)
 	}
 	d.check()
@@ -67,13 +70,14 @@ func (d *disk) check() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	cramped := d.writeFailed != nil && d.writeFailed()
+	unused := d.unused != nil && d.unused()
 	switch {
-	case free < d.floor || cramped:
+	case !unused && (free < d.floor || cramped):
 		if !d.low.Load() {
 			d.change(true, free)
 			d.logLow(free, cramped)
 		}
-	case free-d.floor >= d.floor/8: // hysteresis
+	case unused || free-d.floor >= d.floor/8: // hysteresis
 		if d.low.Load() {
 			d.change(false, free)
 			d.logger.Info().Int64("free", free).Msg("disk alarm cleared")

@@ -256,7 +256,7 @@ func TestLowDiskOnFollower(t *testing.T) {
 	fs.SetFree(1 << 20)
 	var out bytes.Buffer
 	d := &disk{leads: func() bool { return leads }}
-	d.open(Config{FS: fs, Logger: zerolog.New(&out)}, 2<<20)
+	d.open(Config{FS: fs, Logger: zerolog.New(&out)}, "", 2<<20)
 	if text := out.String(); !strings.Contains(text, `"level":"warn"`) || !strings.Contains(text, "would refuse publishes as leader") {
 		t.Errorf("follower logged %s, want a low-disk warning", text)
 	}

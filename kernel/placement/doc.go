@@ -18,5 +18,6 @@
 // delivers only while it holds the lease (leadership.go).
 //
 // Seeded tests step the same code on package raftsim. An in-memory group uses a log that
-// commits immediately. docs/formats/entry.md describes the log entries.
+// commits immediately, and moves a large backlog to scratch files (volatile.go).
+// docs/formats/entry.md describes the log entries.
 package placement

@@ -46,6 +46,9 @@ func (d *drivers) start(g *Group) {
 		d.wg.Go(func() { d.compact(g.compactor) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
+	if g.spiller != nil {
+		d.wg.Go(func() { g.spiller.run(d.ctx) })
+	}
 }
 
 // run calls a step function until idle on each wakeup, and once more at shutdown.
@@ -221,6 +224,8 @@ func (g *Group) tick() {
 		g.budget.update(g.fsm.Log().Segments(), g.shards)
 	}
 	switch {
+	case g.spiller != nil:
+		signal(g.spiller.wake)
 	case g.snapshots == nil || g.leading.Load() == 0:
 	case g.disk.low.Load() && g.snapshots.Wasteful():
 		g.snapshots.ProposeFlush()

@@ -13,7 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // Group is this node's replica of a data group. It is safe for concurrent use. Methods
@@ -32,6 +31,7 @@ type Group struct {
 	shards     []*shard
 	snapshots  *snapshot.Writer // nil for an in-memory group
 	compactor  *compactor       // nil for an in-memory group
+	spiller    *spiller         // nil unless an in-memory group has a file system
 	disk       disk
 	budget     budget
 	keyed      *kvstate.State
@@ -83,6 +83,9 @@ func newGroup(cfg Config) *Group {
 		g.changed(flights)
 		g.prop.completed(flights)
 		g.disk.wrote(g.metrics.Bytes.Load())
+		if g.spiller != nil && g.spiller.due() {
+			signal(g.spiller.wake)
+		}
 	}
 	g.out.write = func(list []kvstate.Write) error {
 		if err := g.keyed.Write(list); err != nil {
@@ -93,29 +96,6 @@ func newGroup(cfg Config) *Group {
 	g.keyed = &kvstate.State{}
 	g.ready.init(g.leading.Load)
 	return g
-}
-
-// OpenVolatile opens an in-memory group, which confirms without persisting and has no KV
-// state. Its topics should use retention Delete.
-func OpenVolatile(cfg Config) (*Group, error) {
-	g := newGroup(cfg)
-	g.volatile = true
-	g.fsm.SetLog(log.NewVolatile())
-	g.prop.room = g.checkMemory
-	l := newMemLog(g.fsm)
-	g.prop.log = l
-	g.closing = l.Close
-	g.drivers.start(g)
-	go l.run() // until Close
-	g.onLead(VolatileTerm)
-	return g, nil
-}
-
-func (g *Group) checkMemory() error {
-	if g.fsm.Log().Bytes() > g.limits.VolatileBytes {
-		return errFull
-	}
-	return g.held()
 }
 
 // onLead begins to serve: everything committed before term has been applied.
@@ -189,6 +169,9 @@ func (g *Group) Close() {
 		if err := g.fsm.Log().Close(); err != nil {
 			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to close the segment files")
 		}
+		if g.spiller != nil {
+			g.spiller.close()
+		}
 	})
 }
 
@@ -240,18 +223,13 @@ func (g *Group) Metrics() *Metrics { return &g.metrics }
 
 // Append adds r to every partition of set, in the order of the calls. It
 // copies r. An error (CodeTooLarge; CodeUnavailable: not leading or stopped;
-// CodePressure: the disk is low, or Config.Hold says so; CodeLimit: a volatile group is full, or far too much is in
+// CodePressure: the disk is low, or Config.Hold says so; CodeLimit: far too much is in
 // flight) means that nothing happened; otherwise done.Completed(token) follows
 // exactly once, on a goroutine of the group. done may be nil; its dynamic type
 // must be comparable (a pointer). It does not wait: see Wait. A target that is
 // full and rejects (kernel.ErrQueueFull) is left out and is the outcome, perhaps from
 // within the call.
 func (g *Group) Append(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-	if g.volatile {
-		if err := g.checkPartitionMemory(set); err != nil {
-			return err
-		}
-	}
 	return g.publish(&publication{set: set, r: r, done: done, token: token})
 }
 
@@ -262,15 +240,6 @@ func (g *Group) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Complet
 		return g.Append(set, r, done, token)
 	}
 	return g.publish(&publication{set: set, r: r, done: done, token: token, more: true})
-}
-
-func (g *Group) checkPartitionMemory(set *TargetSet) error {
-	for _, id := range set.parts {
-		if p := g.partition(id); p != nil && p.Log.Bytes() > g.limits.VolatilePartitionBytes {
-			return errFull
-		}
-	}
-	return nil
 }
 
 // AppendBatch adds a ready RecordBatch, which the caller has validated and the
@@ -288,11 +257,6 @@ func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion,
 	}
 	var parts [2]PartitionID
 	set := g.Targets(append(append(parts[:0], p), also...)...)
-	if g.volatile {
-		if err := g.checkPartitionMemory(set); err != nil {
-			return err
-		}
-	}
 	return g.prop.appendBatch(set, p, batch, done, token)
 }
 

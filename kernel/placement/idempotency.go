@@ -17,9 +17,6 @@ import (
 func (g *Group) AppendIdempotent(set *TargetSet, r *kernel.Record, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if g.volatile { // the original does not survive the process either
 		once = kernel.IdempotencyKey{ID: once.ID, Atomic: once.Session != "" || once.Atomic}
-		if err := g.checkPartitionMemory(set); err != nil {
-			return err
-		}
 	}
 	return g.publish(&publication{set: set, r: r, key: once, done: done, token: token})
 }

@@ -118,7 +118,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	}
 	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.snapshots.Full() }
 	g.disk.leads = func() bool { return g.leading.Load() != 0 }
-	g.disk.open(cfg, g.limits.DiskFloor)
+	g.disk.open(cfg, cfg.Dir, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
 	g.prop.room, g.prop.flushLags = g.checkDisk, g.flushLags
 	if err := g.fsm.Load(sv); err != nil {

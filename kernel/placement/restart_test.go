@@ -247,57 +247,6 @@ func TestRetentionAge(t *testing.T) {
 	wait(parts[0], 70) // the seventh round is 24 hours old
 }
 
-func TestVolatileIsBounded(t *testing.T) {
-	g := volatileGroup(t, Limits{VolatilePartitionBytes: 64 << 10, VolatileBytes: 128 << 10})
-	fill := func(set *TargetSet, a *answers, from uint64) uint64 {
-		for n := from; ; n++ {
-			r := numbered(n)
-			r.Key = make([]byte, 1000)
-			if err := g.Append(set, r, a, n); err != nil {
-				code(t, err, kernel.CodeLimit)
-				return n - from
-			}
-			a.wait(t, int(n)+1)
-			if n > 10000 {
-				t.Fatal("memory limit was not reached after 10000 records")
-			}
-		}
-	}
-	a := newAnswers()
-	var parts [3][]PartitionID
-	var ids [3]GroupID
-	for i := range parts {
-		parts[i], ids[i] = queue(t, g, byte(i), 1, kernel.RetainUsed)
-	}
-	n := fill(g.Targets(parts[0]...), a, 0)
-	if n < 60 || n > 70 {
-		t.Fatalf("64 KiB queue accepted %d records of 1 KB, want 60 to 70", n)
-	}
-	n += fill(g.Targets(parts[1]...), a, n)
-	if more := fill(g.Targets(parts[2]...), a, n); n+more < 100 || n+more > 135 {
-		t.Fatalf("128 KiB group accepted %d records of 1 KB, want 100 to 135", n+more)
-	}
-	for i := range parts[:2] { // consuming frees the memory
-		s := newSink()
-		m := join(t, g, ids[i], kernel.ConsumerOptions{}, s)
-		m.Credit(1000)
-		ready, held, _, _, _ := g.Stats(ids[i])
-		s.wait(t, int(ready+held))
-		m.Settle(kernel.Accept, 0, 0, 1000)
-		m.Leave()
-	}
-	p, err := g.Partition(parts[0][0])
-	must(t, err)
-	_, end := p.Bounds()
-	moved := make(chan struct{}, 1)
-	defer p.Watch(end, moved)()
-	g.tick()
-	<-moved
-	waitFor(t, "memory to be freed", func() bool { // this happens shortly after the trim
-		return g.Append(g.Targets(parts[0]...), numbered(0), nil, 0) == nil
-	})
-}
-
 func TestTooLarge(t *testing.T) {
 	g := volatileGroup(t, Limits{RecordBytes: 1000})
 	parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)

@@ -100,11 +100,11 @@ func (s *sink) close() {
 // joint reports one outcome for a publish with several parts: appends to data groups, and
 // deliveries to subscribers on other nodes. The publisher holds it until it has started them all.
 type joint struct {
-	to             kernel.Completion
-	token          uint64
-	qos2, forRoute bool
-	barrier        *live.Barrier // not nil for a retained message
-	generation     uint64
+	to         kernel.Completion
+	token      uint64
+	qos2       bool
+	barrier    *live.Barrier // not nil for a retained message
+	generation uint64
 
 	mu      sync.Mutex
 	pending int
@@ -149,11 +149,7 @@ func (j *joint) finishPart() (last bool) {
 	if pending > 0 {
 		return false
 	}
-	switch {
-	case err == nil || !stored:
-	case j.forRoute:
-		err = partialError{err}
-	case j.qos2 && kernel.CodeOf(err) != kernel.CodeFenced:
+	if err != nil && stored && j.qos2 && kernel.CodeOf(err) != kernel.CodeFenced {
 		err = partlyStored(err)
 	}
 	if j.barrier != nil {
@@ -172,9 +168,3 @@ func severity(err error) int {
 func partlyStored(cause error) error {
 	return kernel.Errorf(kernel.CodeUnknown, "", "", "the message was stored in only some of its topics: %v", cause)
 }
-
-// partialError is the failure of a publish that other targets have stored.
-type partialError struct{ error }
-
-// Unwrap returns the failure.
-func (e partialError) Unwrap() error { return e.error }

@@ -108,6 +108,10 @@ func (s *Service) storeDeadLetter(l *letter, f *placement.DeadLetterBatch, i int
 		s.finishDeadLetter(f, i)
 	}
 	for k, to := range c.parts {
+		if to.location.Process != 0 {
+			// An in-memory group commits faster than it can move a backlog to disk.
+			_ = to.group.Wait(s.ctx.Done()) // Append reports the error too
+		}
 		if err := to.group.Append(&datagroup.Append{Targets: to.set, Record: cmp.Or(to.record, &l.record)}, c, uint64(k)); err != nil {
 			c.Completed(uint64(k), kernel.Result{Offset: -1, Err: err})
 		}

@@ -244,7 +244,7 @@ func (d *delayer) move(list []delayedMessage) bool {
 			return false
 		}
 		appends = slices.DeleteFunc(appends, func(a delayedAppend) bool {
-			failed := errors.Is(a.err, kernel.ErrQueueFull) || errors.Is(a.err, kernel.ErrMemoryFull) || kernel.CodeOf(a.err) == kernel.CodeTooLarge
+			failed := errors.Is(a.err, kernel.ErrQueueFull) || kernel.CodeOf(a.err) == kernel.CodeTooLarge
 			if failed {
 				d.discard(kernel.DiscardDelayed, 1, a.exchange, a.err)
 			}

@@ -34,9 +34,8 @@ type Publisher struct {
 	feeder  live.Feeder
 	copier  *copier // nil until a batch must be copied to another data group
 
-	// forRoute is set for a republisher, which gets a partialError if only some appends fail.
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
-	forRoute, atomic bool
+	atomic bool
 
 	// These belong to the current publish.
 	opt        Options

@@ -227,7 +227,6 @@ func (p *republisher) currentRoute() (*compiledRoute, error) {
 			return nil, err
 		}
 		p.route, p.publisher = &compiledRoute{g.Route, template}, p.s.newPublisher(p.s.cfg.Topology.Actor(p.t, g.Route.User), p.ctx.Done(), p)
-		p.publisher.forRoute = true
 	}
 	return p.route, p.publisher.client.AllowRoute(g.Route)
 }
@@ -286,9 +285,7 @@ func (p *republisher) isFinal(r *compiledRoute, err error) bool {
 	if errors.Is(err, kernel.ErrQueueFull) {
 		return !r.ToExchange
 	}
-	// If other targets have the message, each retry would duplicate it.
-	_, partial := errors.AsType[partialError](err)
-	return errors.Is(err, errNoQueue) || errors.Is(err, kernel.ErrMemoryFull) && (partial || !r.ToExchange)
+	return errors.Is(err, errNoQueue)
 }
 
 // Completed implements kernel.Completion.

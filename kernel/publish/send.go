@@ -46,7 +46,7 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 		switch appends = len(p.steps); {
 		case err != nil:
 		case appends > 1 || p.opt.Retain || awaitsNodes || skipped:
-			j = &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, forRoute: p.forRoute}
+			j = &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil}
 			err = p.appendAll(r, j)
 		case appends == 1:
 			err = p.append(&p.steps[0], r, done, token)

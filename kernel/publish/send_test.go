@@ -82,7 +82,7 @@ func TestFanOutTestFindsEarlyConfirm(t *testing.T) {
 }
 
 func TestFanOutRefusals(t *testing.T) {
-	accepts, refuses, got := &fakeGroup{}, &fakeGroup{refusal: kernel.ErrMemoryFull}, &outcomes{}
+	accepts, refuses, got := &fakeGroup{}, &fakeGroup{refusal: kernel.ErrBusy}, &outcomes{}
 	p, to := fanOut(got, refuses, accepts)
 	if _, err := p.send(to, &kernel.Record{}, 1); err != refuses.refusal || accepts.done != nil {
 		t.Errorf("refusal by the first group: got %v, appended %v; want the refusal and no append", err, accepts.done != nil)

@@ -53,7 +53,7 @@ type backlog struct {
 	UnackedBytes    int64  `json:"message_bytes_unacknowledged"`
 	RAMBytes        int64  `json:"message_bytes_ram"`
 	PersistentBytes int64  `json:"message_bytes_persistent"`
-	Memory          int64  `json:"memory"`                 // equals RAMBytes: durable queues share the node's caches
+	Memory          int64  `json:"memory"`                 // 0, like RAMBytes: all queues share the node's buffers
 	Head            *int64 `json:"head_message_timestamp"` // Unix seconds; null if the queue is empty
 	OldestAge       int64  `json:"oldest_message_age_ms"`
 }
@@ -65,9 +65,7 @@ func newBacklog(q *status.Group) (b backlog) {
 	}
 	b.Bytes, b.ReadyBytes = measured.Bytes, int64(float64(measured.Bytes)*float64(ready)/float64(ready+q.Count(statuspb.Unacked)))
 	b.UnackedBytes = b.Bytes - b.ReadyBytes
-	if q.Topic.Volatile() {
-		b.RAMBytes, b.Memory = b.Bytes, b.Bytes
-	} else {
+	if !q.Topic.Volatile() {
 		b.PersistentBytes = b.Bytes
 	}
 	if measured.Oldest > 0 {

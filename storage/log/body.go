@@ -26,7 +26,7 @@ type Body struct {
 	index uint64
 	size  int
 
-	links  atomic.Int32 // references from partition heads
+	links  atomic.Int32 // references from partition heads and, in a volatile log, from flushes
 	shared bool         // some batch has several targets
 	last   int          // position of the last linked batch, to detect sharing
 
@@ -50,9 +50,15 @@ func (l *Log) NewBody(index uint64, data []byte) *Body {
 func (b *Body) link(off int) {
 	b.shared = b.shared || b.last == off
 	b.last = off
-	if b.links.Add(1) == 1 && b.log.source == nil {
-		b.log.bytes.Add(int64(b.size))
+	first := b.links.Add(1) == 1
+	if b.log.source != nil {
+		return
 	}
+	size := int64(refOverhead)
+	if first {
+		size += int64(b.size) + bodyOverhead
+	}
+	b.log.bytes.Add(size)
 }
 
 func (b *Body) unlink() {
@@ -61,7 +67,7 @@ func (b *Body) unlink() {
 	}
 	if b.log.source == nil {
 		b.data.Store(nil)
-		b.log.bytes.Add(-int64(b.size))
+		b.log.bytes.Add(-int64(b.size) - bodyOverhead)
 	} else {
 		b.log.cache.remove(&b.item)
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"slices"
 
 	"github.com/trivium-mq/trivium/storage/segment"
@@ -33,7 +35,7 @@ type Plan struct {
 	installed  bool
 	aborted    bool
 	seg        *segmentFile // nil when there was nothing to write
-	gone       [][]ref      // references that Install removed from the heads
+	gone       [][]ref      // references that Release unlinks: retained, or removed from the heads by Install
 	runs       []segment.Run
 }
 
@@ -51,18 +53,39 @@ type capture struct {
 // Several plans may be in progress; they must be installed in order. Writer only.
 func (l *Log) BeginFlush(index uint64) *Plan {
 	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}}
-	for _, p := range l.dirty {
+	for p := range l.unflushed() {
 		p.mu.Lock()
 		// Skip references that an older, uninstalled plan has captured.
 		from, _ := slices.BinarySearchFunc(p.head, p.captured, func(r ref, end int64) int { return cmp.Compare(r.base, end) })
 		if refs := p.head[from:]; len(refs) > 0 {
 			p.captured = p.end.Load()
 			plan.parts = append(plan.parts, capture{p: p, start: p.start.Load(), end: p.captured, refs: refs[:len(refs):len(refs)]})
+			if l.source == nil {
+				plan.retain(refs)
+			}
 		}
 		p.mu.Unlock()
 	}
 	l.begin(plan)
 	return plan
+}
+
+// unflushed yields at least the partitions that have a head. A volatile log keeps no list
+// of them, because it may never flush, and the list would hold every dropped partition.
+func (l *Log) unflushed() iter.Seq[*Partition] {
+	if l.source == nil {
+		return maps.Values(l.parts)
+	}
+	return slices.Values(l.dirty)
+}
+
+// retain keeps the bodies of refs in memory until Release. Without a Source, Write could
+// not read a batch that is trimmed in the meantime.
+func (p *Plan) retain(refs []ref) {
+	for i := range refs {
+		refs[i].body.links.Add(1)
+	}
+	p.gone = append(p.gone, refs)
 }
 
 // begin queues a plan and records the current state in its manifest.

@@ -57,8 +57,8 @@ type Options struct {
 	// Cache is shared by the logs of a node. If nil, the log creates a cache of the
 	// default size.
 	Cache *Cache
-	// Source rereads evicted entries. A log without a Source is volatile: it never
-	// flushes, and a body stays in memory until all its batches are trimmed.
+	// Source rereads evicted entries. A log without a Source is volatile: a
+	// body stays in memory until all its batches are trimmed or flushed.
 	Source Source
 	// Retained lists the manifests of older checkpoints that are kept for fallback.
 	// Their segment files stay on disk until Sweep is called without them.
@@ -81,7 +81,7 @@ type Log struct {
 	soleReplica atomic.Bool
 
 	headBytes atomic.Int64  // size of the batches in partition heads
-	bytes     atomic.Int64  // size of the bodies in a volatile log
+	bytes     atomic.Int64  // memory used by the heads of a volatile log
 	flushed   atomic.Uint64 // log index up to which all batches are in segments
 	absent    atomic.Int32  // number of missing segments
 
@@ -133,9 +133,6 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 // SetSoleReplica updates Options.SoleReplica after a membership change.
 func (l *Log) SetSoleReplica(soleReplica bool) { l.soleReplica.Store(soleReplica) }
 
-// NewVolatile returns an in-memory log, which has no files and never flushes.
-func NewVolatile() *Log { return newLog(Options{}) }
-
 func newLog(opts Options) *Log {
 	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor, compactionKeys: defaultCompactionKeys,
 		parts: make(map[uint64]*Partition), missing: make(map[uint64]*segmentFile)}
@@ -178,9 +175,6 @@ func (l *Log) Partition(partition uint64) *Partition {
 	defer l.mu.RUnlock()
 	return l.parts[partition]
 }
-
-// Bytes returns the memory used by the bodies of a volatile log.
-func (l *Log) Bytes() int64 { return l.bytes.Load() }
 
 // HeadBytes returns the size of the batches that are not flushed yet.
 func (l *Log) HeadBytes() int64 { return l.headBytes.Load() }

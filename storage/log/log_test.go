@@ -396,9 +396,10 @@ func TestVolatile(t *testing.T) {
 	}
 	q, _ := l.Create(2, 0)
 	data := append([]byte("entry:"), batch("x", 10, 0)...)
+	body := int64(len(data)) + bodyOverhead
 	link(l, 0, data, p, q)
 	link(l, 0, data, p)
-	if l.Bytes() != int64(2*len(data)) {
+	if l.Bytes() != 2*body+3*refOverhead {
 		t.Fatalf("Bytes = %d, want the size of two bodies", l.Bytes())
 	}
 	c := q.Cursor()
@@ -408,11 +409,11 @@ func TestVolatile(t *testing.T) {
 		t.Fatalf("Next = %v, %v; want x/4", v, err)
 	}
 	p.Trim(10)
-	if l.Bytes() != int64(2*len(data)) {
+	if l.Bytes() != 2*body+2*refOverhead {
 		t.Fatalf("Bytes = %d after trimming one partition, want the shared body retained", l.Bytes())
 	}
 	q.Trim(10)
-	if l.Bytes() != int64(len(data)) {
+	if l.Bytes() != body+refOverhead {
 		t.Fatalf("Bytes = %d after trimming both partitions, want the size of one body", l.Bytes())
 	}
 	if v, err = c.Next(); err != nil || string(v.Value) != "x/5" {

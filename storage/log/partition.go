@@ -91,7 +91,7 @@ func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int3
 		panic(fmt.Sprintf("log: link of offset %d, end %d, batch [%d,+%d) of %d bytes", base, p.end.Load(), off, length, body.size))
 	}
 	body.link(off)
-	if !p.dirty && p.log.source != nil { // a volatile log never flushes
+	if !p.dirty && p.log.source != nil { // see Log.unflushed
 		p.dirty = true
 		p.log.dirty = append(p.log.dirty, p)
 	}
@@ -160,6 +160,9 @@ func (p *Partition) release(runs []run, refs []ref) {
 		bytes += int64(refs[i].length)
 	}
 	p.log.headBytes.Add(-bytes)
+	if p.log.source == nil {
+		p.log.bytes.Add(-refOverhead * int64(len(refs)))
+	}
 	for i := range runs {
 		bytes += runs[i].Bytes
 		runs[i].seg.live.Add(-runs[i].Bytes)

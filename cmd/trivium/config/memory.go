@@ -5,7 +5,7 @@ package config
 type Memory struct {
 	Limit         Bytes `key:"limit" default:"0" about:"memory limit of the process; publishes are refused above 70% of it; 0 = GOMEMLIMIT, or 3/4 of the machine's or cgroup's memory"`
 	InFlight      Bytes `key:"in_flight" default:"0" about:"memory per store for publishes that are not yet committed; above it publishers are slowed down; 0 = 1/32 of memory.limit, at most 16MiB"`
-	Volatile      Bytes `key:"volatile" default:"0" about:"memory for the messages of non-durable queues; 0 = 1/4 of memory.limit, at most 256MiB"`
+	Volatile      Bytes `key:"volatile" default:"0" about:"memory for the messages of non-durable and exclusive queues, which move to disk at half of it; 0 = 1/8 of memory.limit, at most 64MiB"`
 	Cache         Bytes `key:"cache" default:"0" about:"memory for log records that are not yet flushed to segment files; 0 = 1/8 of memory.limit, at most 64MiB"`
 	Retained      Bytes `key:"retained" default:"0" about:"memory for caching small MQTT retained messages; 0 = 1/16 of memory.limit, at most 64MiB"`
 	AMQPOut       Bytes `key:"amqp_out" default:"0" about:"memory for the send buffers of all AMQP connections; 0 = 1/8 of memory.limit, at most 256MiB"`
@@ -34,7 +34,7 @@ func (m Memory) WithDefaults(limit int64) Memory {
 		ceiling Bytes
 		divisor int64
 	}{
-		{&m.InFlight, 16 * mib, 32}, {&m.Volatile, 256 * mib, 4}, {&m.Cache, 64 * mib, 8}, {&m.Retained, 64 * mib, 16},
+		{&m.InFlight, 16 * mib, 32}, {&m.Volatile, 64 * mib, 8}, {&m.Cache, 64 * mib, 8}, {&m.Retained, 64 * mib, 16},
 		{&m.AMQPOut, 256 * mib, 8}, {&m.AMQPIn, 512 * mib, 8}, {&m.MQTTOut, 256 * mib, 8}, {&m.MQTTIn, 256 * mib, 8},
 		{&m.KafkaRequests, 256 * mib, 8}, {&m.KafkaFetches, 256 * mib, 8},
 	} {

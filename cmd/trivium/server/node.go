@@ -134,7 +134,6 @@ func (n *process) limits(memory int64) broker.Limits {
 	l := n.config.Limits()
 	l.MemoryBytes, l.CacheBytes, l.Retained.Memory = memory, int64(n.memory.Cache), int64(n.memory.Retained)
 	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(n.memory.InFlight), int64(n.memory.Volatile)
-	l.Store.VolatilePartitionBytes = max(l.Store.VolatileBytes/4, 1)
 	l.Store.DiskFloor = int64(n.config.Disk.Low)
 	l.Store.ScrubEvery, l.Store.ScrubRate = n.config.Storage.ScrubInterval, int64(n.config.Storage.ScrubRate)
 	return l

@@ -50,7 +50,7 @@ export function QueueFeatures({ queue }) {
   return html`
     <span class="badges">
       <${Badge}>${queue.name.startsWith("$share/") ? "share group" : queue.type}<//>
-      ${!queue.durable && html`<${Badge} tone="warn" title="Messages are kept in memory only">transient<//>`}
+      ${!queue.durable && html`<${Badge} tone="warn" title="Messages may not survive a restart">transient<//>`}
       ${queue.exclusive && html`<${Badge}>exclusive<//>`}
       ${queue.auto_delete && html`<${Badge}>auto-delete<//>`}
       ${queue.policy && html`<${Badge} tone="accent" title="Policy">${queue.policy}<//>`}
