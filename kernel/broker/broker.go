@@ -26,7 +26,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/node"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/rpc"
@@ -97,7 +96,6 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 			res, err := b.Controller.Do(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
 		},
-		Volatile: func(id kernel.ProcessID) placement.Config { return b.Node.VolatileConfig(id) },
 	})
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{
@@ -161,7 +159,9 @@ func (b *Broker) startServices() {
 		Traffic: b.traffic, Clients: &b.clients,
 	})
 	b.host.Start(router, b.Groups)
-	b.Controller.OnProcess(b.host.OpenProcess)
+	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
+		b.host.OpenProcess(ctx, id, n.VolatileConfig(id))
+	})
 	b.Controller.OnLease(b.onLease)
 }
 

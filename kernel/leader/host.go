@@ -35,10 +35,6 @@ type Config struct {
 	// RejoinWait is how long an auto-delete queue waits for consumers that lost their leader or
 	// their connection to it. 0 means 10 s.
 	RejoinWait time.Duration
-
-	// Volatile returns the configuration of a process's in-memory group, to which the host adds
-	// OnDeadLetters. Only OpenProcess needs it.
-	Volatile func(kernel.ProcessID) placement.Config
 }
 
 // Host runs a node's leaders. It is created before the node's replicas open.
@@ -158,14 +154,14 @@ func (h *Host) DeadLetters(_ uint32, b *placement.DeadLetterBatch) {
 }
 
 // OpenProcess opens an empty in-memory group for a process ID, and serves it until ctx ends.
-func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID) {
+// It sets cfg.OnDeadLetters, and reports a failure to cfg.OnFailure.
+func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg placement.Config) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ctx.Err() != nil {
 		return
 	}
 	h.workers.Go(func() {
-		cfg := h.cfg.Volatile(id)
 		cfg.OnDeadLetters = func(b *placement.DeadLetterBatch) { h.DeadLetters(0, b) }
 		store, err := placement.OpenVolatile(cfg)
 		if err != nil {

@@ -131,7 +131,7 @@ func (m *Consumer) Type() kernel.QueueType { return m.kind }
 // Location returns the data group that stores the consumer's topic.
 func (m *Consumer) Location() kernel.Location { return m.location }
 
-// Volatile reports whether the records of the consumer's queue are in memory only.
+// Volatile reports whether the records of the consumer's queue end with their process.
 func (m *Consumer) Volatile() bool { return m.location.Process != 0 }
 
 // Address returns the address of the consumer's share group.
