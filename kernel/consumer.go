@@ -82,7 +82,8 @@ const (
 // not affected.
 type Replay struct {
 	// From is the start position in each partition. If it is zero, the consumer replays
-	// only a Stream, from its end, and competes on any other queue.
+	// only a Stream, from its end, and competes on any other queue. A consumer whose offset
+	// is beyond the end waits for that record.
 	From Position
 	// Resume overrides From with the next offset of each partition, after a failover.
 	// Partitions beyond its length are read from their start.

@@ -20,6 +20,9 @@ const (
 	AtTime
 	// AtLast is the last record, the end if there is none.
 	AtLast
+	// AtArrival is the first record that was appended at or after that time, in ms since
+	// 1970, whatever its timestamp; if there is none it is the end.
+	AtArrival
 )
 
 // Position is a place in the partitions of a topic.

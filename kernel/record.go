@@ -63,6 +63,21 @@ func (b Batch) ValidateRecords() (BatchSummary, error) {
 	return sum, batchError(err)
 }
 
+// EachRecord calls fn for the records of a batch that passed ValidateRecords, until fn returns
+// false. The view is valid only during the call. Errors are as for CheckCRC.
+func (b Batch) EachRecord(fn func(*View) bool) error {
+	var it record.Iter
+	if err := it.Reset(b, nil); err != nil {
+		return batchError(err)
+	}
+	for it.Next() {
+		if !fn(it.View()) {
+			break
+		}
+	}
+	return batchError(it.Err())
+}
+
 // BatchSummary describes the timestamps and keys of a batch's records.
 type BatchSummary = record.Summary
 

@@ -57,8 +57,8 @@ type Retention struct {
 	Delete bool
 	// Age is how long after append a settled record stays, 0 = no limit.
 	Age time.Duration
-	// Bytes limits a partition's settled records, 0 = no limit. Whole batches are deleted,
-	// oldest first.
+	// Bytes limits a partition's settled records, 0 = no limit. As in Kafka, the oldest batch
+	// is deleted only if that many bytes remain. See also RetainNoBytes.
 	Bytes int64
 	// Dedup is how long the ids of messages are remembered (DedupID), 0 =
 	// DefaultDedup, negative = not at all.
@@ -70,11 +70,17 @@ type Retention struct {
 	// Compaction is derived from the topic's settings; see TopicConfig.Cleanup. It is zero
 	// in Topic.Retention.
 	Compaction Compaction
+	// LogAppendTime gives new records the time of their append as their timestamp. Like
+	// Compaction, it is derived from the topic's settings.
+	LogAppendTime bool
 }
+
+// RetainNoBytes is the Retention.Bytes that keeps no settled record.
+const RetainNoBytes = 1
 
 // Compaction controls the removal of records for which a later record with the same key
 // exists. Records that an owner group has not settled are never removed. Ages are
-// measured from record timestamps, as in Kafka.
+// measured from record timestamps, as in Kafka, or from the append if that is earlier.
 type Compaction struct {
 	Enabled bool
 	// DirtyRatio is the uncompacted fraction of a partition's bytes that starts a

@@ -93,7 +93,7 @@ var TopicSettings = []TopicSetting{
 	{Name: MaxMessageBytes, Type: Int32Setting, Default: "1048588"},
 	{Name: "message.downconversion.enable", Type: BoolSetting, Default: "true", Legacy: true},
 	{Name: "message.format.version", Type: StringSetting, Default: "3.0-IV1", Legacy: true},
-	{Name: TimestampAfterMs, Type: Int64Setting, Default: maxInt64Text},
+	{Name: TimestampAfterMs, Type: Int64Setting, Default: "3600000"},
 	{Name: TimestampBeforeMs, Type: Int64Setting, Default: maxInt64Text},
 	{Name: TimestampDiffMs, Type: Int64Setting, Default: maxInt64Text, Legacy: true},
 	{Name: TimestampType, Type: StringSetting, Default: "CreateTime", choices: []string{"CreateTime", "LogAppendTime"}},
@@ -296,6 +296,9 @@ func (c TopicConfig) Spreads() bool { return c[Placement] == PlacementSpread }
 // Deletes reports whether the cleanup policy allows deleting the oldest records.
 func (c TopicConfig) Deletes() bool { return strings.Contains(c.Get(CleanupPolicy), "delete") }
 
+// UsesLogAppendTime reports whether the broker sets the timestamps of the records.
+func (c TopicConfig) UsesLogAppendTime() bool { return c[TimestampType] == "LogAppendTime" }
+
 // Cleanup returns r as modified by the cleanup policy.
 func (c TopicConfig) Cleanup(r Retention) Retention {
 	if !c.Deletes() {
@@ -326,7 +329,7 @@ func (t *Topic) Configure(next TopicConfig) {
 	}
 	if changed(RetentionBytes) {
 		if r.Bytes = 0; next.Int(RetentionBytes) >= 0 {
-			r.Bytes = max(next.Int(RetentionBytes), 1) // 0 would mean unlimited
+			r.Bytes = max(next.Int(RetentionBytes), RetainNoBytes)
 		}
 	}
 	t.Config = next

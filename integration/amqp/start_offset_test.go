@@ -20,7 +20,11 @@ func TestStartOffset(t *testing.T) {
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q")
 	day := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	var halfway time.Time // times refer to arrival, not to the timestamp property
 	for i := range 10 {
+		if i == 5 {
+			halfway = nextSecond(t)
+		}
 		confirmed(t, ch, "", "q", amqp091.Publishing{Body: fmt.Append(nil, i), DeliveryMode: 2, Timestamp: day.AddDate(0, 0, i)})
 	}
 	for range 10 {
@@ -32,8 +36,8 @@ func TestStartOffset(t *testing.T) {
 		at    any
 		first int
 	}{
-		{"first", 0}, {"last", 9}, {"next", 10}, {int32(3), 3}, {int64(1000), 10}, {day.AddDate(0, 0, 5), 5},
-		{day.AddDate(1, 0, 0), 10}, {"100Y", 0}, {"0s", 10}, {nil, 10},
+		{"first", 0}, {"last", 9}, {"next", 10}, {int32(3), 3}, {int64(1000), 10}, {halfway, 5},
+		{halfway.Add(time.Hour), 10}, {"1h", 0}, {"100Y", 0}, {"0s", 10}, {nil, 10},
 	}
 	arguments := func(at any) args {
 		if at == nil {

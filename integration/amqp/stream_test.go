@@ -68,7 +68,7 @@ func TestStreamOffsets(t *testing.T) {
 		offset any
 		want   string
 	}{
-		{nil, "d"}, {"next", "d"}, {"first", "abcd"}, {"last", "cd"}, {int64(1), "bcd"}, {int32(-1), "abcd"}, {int64(100), "d"},
+		{nil, "d"}, {"next", "d"}, {"first", "abcd"}, {"last", "cd"}, {int64(1), "bcd"}, {int32(-1), "abcd"}, {int64(3), "d"},
 		{"1h", "abcd"}, {"7D", "abcd"}, {time.Unix(1e9, 0), "abcd"}, {time.Now().Add(time.Hour), "d"},
 	}
 	var consumers []<-chan amqp091.Delivery
@@ -83,6 +83,61 @@ func TestStreamOffsets(t *testing.T) {
 	for i, tc := range cases {
 		wantBodies(t, fmt.Sprint("x-stream-offset ", tc.offset), consumers[i], tc.want)
 	}
+}
+
+func TestStreamOffsetBeyondEndWaits(t *testing.T) {
+	t.Parallel()
+	ch := newChannel(t)
+	q := newStream(t, ch, nil)
+	publishEach(t, ch, q, "ab")
+	deliveries := consumeWith(t, ch, q, 2, args{"x-stream-offset": int64(4)})
+	publishEach(t, ch, q, "cdef")
+	wantBodies(t, "x-stream-offset 4", deliveries, "ef")
+}
+
+// nextSecond waits for the next whole second and returns it. AMQP timestamps have no fraction.
+func nextSecond(t *testing.T) time.Time {
+	t.Helper()
+	at := time.Now().Truncate(time.Second).Add(time.Second)
+	until(t, "the next second", func() bool { return time.Since(at) > 10*time.Millisecond })
+	return at
+}
+
+// Times and ages refer to arrival, whatever the publisher's clock and protocol, on streams and
+// ordinary queues, and after a restart.
+func TestStreamOffsetUsesArrivalTime(t *testing.T) {
+	ownOnly(t)
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	harness.Declare(t, ch, "queue")
+	queues := []string{newStream(t, ch, args{"x-max-age": "1h"}), "queue"}
+	producer := b.DialKafka(t)
+	publish := func(bodies string, timestamp time.Time) {
+		for _, q := range queues {
+			confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte(bodies[:1]), Timestamp: timestamp})
+			must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: q, Value: []byte(bodies[1:]), Timestamp: timestamp}).FirstErr())
+		}
+	}
+	yesterday := time.Now().Add(-24 * time.Hour)
+	publish("ab", yesterday)
+	publish("cd", time.Now().Add(30*time.Minute))
+	between := nextSecond(t)
+	publish("ef", yesterday)
+	// Enough data for a clean shutdown to move all records to a segment.
+	confirmed(t, ch, "", newStream(t, ch, nil), amqp091.Publishing{Body: make([]byte, 2<<20)})
+	check := func(when string) {
+		for _, q := range queues {
+			wantBodies(t, when+", age on "+q, consumeWith(t, ch, q, 2, args{"x-stream-offset": "1h"}), "abcdef")
+			wantBodies(t, when+", timestamp on "+q, consumeWith(t, ch, q, 2, args{"x-stream-offset": between}), "ef")
+		}
+	}
+	check("before a restart")
+	b.Stop()
+	b.Run()
+	_, ch = b.DialAMQP(t)
+	check("after a restart")
 }
 
 // Every kind of settlement only frees prefetch, and the broker owns the offset header.

@@ -100,29 +100,38 @@ func TestCompactionOfEveryCodec(t *testing.T) {
 	wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent_compacted.py"), shared.Kafka, topic, "2,3,6,7,10,11,14,15,18,19", "20"))
 }
 
-// After the last record expires, consumers still reach the end, and the idempotent producer
-// continues although all its batches are gone.
-func TestTombstonesExpire(t *testing.T) {
+// Tombstones expire, except that the last record stays until another follows: kafka-go starts
+// again at offset 1 if a log ends in an empty batch. The idempotent producer continues although
+// its earlier batches are gone.
+func TestTombstonesExpireExceptLastRecord(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	ctx, cl := limited(t), shared.DialKafka(t)
 	adm := kadm.NewClient(cl)
 	topic := compactedTopic(ctx, t, adm, "delete.retention.ms", "1")
-	produce(ctx, t, cl, keyedRecords(topic, "a=1 a=2")...)
-	produce(ctx, t, cl, keyedRecords(topic, "a")...)
-	until(t, "the tombstone is removed", func() bool {
-		found, err := adm.ListOffsetsAfterMilli(ctx, 0, topic)
-		return err == nil && found[topic][0].Offset == 3
-	})
+	produce(ctx, t, cl, keyedRecords(topic, "a=1 b=1")...)
+	produce(ctx, t, cl, keyedRecords(topic, "a b")...)
+	awaitContents(ctx, t, shared, topic, 3, "3:b")
 	t.Run("librdkafka", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
-		wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent_compacted.py"), shared.Kafka, topic, "", "3"))
+		wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent_compacted.py"), shared.Kafka, topic, "3", "4"))
 	})
-	produce(ctx, t, cl, keyedRecords(topic, "b=1")...)
-	awaitContents(ctx, t, shared, topic, 3, "3:b=1")
+	produce(ctx, t, cl, keyedRecords(topic, "c=1")...)
+	awaitContents(ctx, t, shared, topic, 4, "4:c=1")
 	if start := startOffset(ctx, t, adm, topic); start != 0 {
 		t.Errorf("start offset = %d, want 0: compaction does not move it", start)
 	}
+}
+
+func TestFutureTimestampDoesNotStopCompaction(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	ctx, cl := limited(t), shared.DialKafka(t)
+	topic := compactedTopic(ctx, t, kadm.NewClient(cl), "min.compaction.lag.ms", "1", "message.timestamp.after.max.ms", "9000000000000")
+	records := keyedRecords(topic, "a=1 a=2")
+	records[0].Timestamp = time.Now().AddDate(50, 0, 0)
+	produce(ctx, t, cl, records...)
+	awaitContents(ctx, t, shared, topic, 1, "1:a=2")
 }
 
 func TestMinCompactionLag(t *testing.T) {

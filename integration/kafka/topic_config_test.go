@@ -182,9 +182,12 @@ func TestProduceHonorsTopicConfigs(t *testing.T) {
 		{"cleanup.policy", "compact", kgo.Record{Key: key}, nil},
 		{"cleanup.policy", "compact", kgo.Record{Key: []byte{}}, nil},
 		{"cleanup.policy", "delete,compact", kgo.Record{Value: key}, kerr.InvalidRecord},
-		{"message.timestamp.before.max.ms", "3600000", kgo.Record{Timestamp: now.Add(2 * time.Hour)}, nil},
+		{"message.timestamp.before.max.ms", "1000", kgo.Record{Timestamp: now.Add(30 * time.Minute)}, nil},
+		{"message.timestamp.after.max.ms", "9223372036854775807", kgo.Record{Timestamp: now.AddDate(50, 0, 0)}, nil},
+		{"message.timestamp.difference.max.ms", "36000000", kgo.Record{Timestamp: now.Add(2 * time.Hour)}, nil},
+		{"message.timestamp.type", "LogAppendTime", kgo.Record{Timestamp: now.Add(2 * time.Hour)}, nil},
 		{"message.timestamp.before.max.ms", "3600000", kgo.Record{Timestamp: now.Add(-2 * time.Hour)}, kerr.InvalidTimestamp},
-		{"message.timestamp.after.max.ms", "3600000", kgo.Record{Timestamp: now.Add(2 * time.Hour)}, kerr.InvalidTimestamp},
+		{"message.timestamp.after.max.ms", "60000", kgo.Record{Timestamp: now.Add(30 * time.Minute)}, kerr.InvalidTimestamp},
 		{"message.timestamp.difference.max.ms", "3600000", kgo.Record{Timestamp: now.Add(2 * time.Hour)}, kerr.InvalidTimestamp},
 	} {
 		c.record.Topic = configuredTopic(ctx, t, adm, c.name, c.value)
@@ -203,6 +206,14 @@ func produceUnsetMaxTimestamp(ctx context.Context, t *testing.T, cl *kgo.Client,
 	}
 	batch := b.Bytes()
 	record.SetMaxTimestamp(batch, -1, false)
+	result := produceBatch(ctx, t, cl, topic, batch)
+	must(t, kerr.ErrorForCode(result.ErrorCode))
+	return result
+}
+
+// produceBatch sends an encoded batch to partition 0.
+func produceBatch(ctx context.Context, t *testing.T, cl *kgo.Client, topic string, batch []byte) kmsg.ProduceResponseTopicPartition {
+	t.Helper()
 	topics, err := kadm.NewClient(cl).ListTopics(ctx, topic)
 	must(t, err)
 	req := kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 9000, Topics: []kmsg.ProduceRequestTopic{
@@ -210,7 +221,6 @@ func produceUnsetMaxTimestamp(ctx context.Context, t *testing.T, cl *kgo.Client,
 	}}
 	resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0])
 	must(t, err)
-	must(t, kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode))
 	return resp.Topics[0].Partitions[0]
 }
 

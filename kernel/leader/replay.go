@@ -85,6 +85,9 @@ func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kerne
 		if err != nil {
 			return nil, err
 		}
+		if from.Kind == kernel.AtOffset {
+			offset = max(offset, from.Value) // as in RabbitMQ, wait for an offset beyond the end
+		}
 		p.cursor.SeekTo(offset)
 		r.start = append(r.start, offset)
 	}
@@ -184,8 +187,8 @@ func (r *replayReader) progress() []placement.Progress {
 	for i := range r.parts {
 		p := &r.parts[i]
 		start, end := p.Bounds()
-		next := max(p.cursor.Offset(), start)
-		list[i] = placement.Progress{Partition: p.Index(), Start: start, End: end, Floor: next, Unsettled: max(end-next, 0)}
+		next := min(max(p.cursor.Offset(), start), end)
+		list[i] = placement.Progress{Partition: p.Index(), Start: start, End: end, Floor: next, Unsettled: end - next}
 	}
 	return list
 }

@@ -105,10 +105,14 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		return false
 	}
 	if lag := settings.MinLag; lag > 0 {
-		var err error
-		if policy.Limit, _, err = p.Log.TimeOffset(now - lag.Milliseconds() + 1); err != nil {
+		young := now - lag.Milliseconds() + 1
+		stamped, _, err := p.Log.TimeOffset(young)
+		if err != nil {
 			return false // readers and the scrubber report unreadable records
 		}
+		// A timestamp in the future must not stop compaction. An error only lowers the boundary.
+		appended, _ := p.Log.AppendBoundary(young)
+		policy.Limit = max(stamped, appended.Offset)
 	}
 	s := p.topic.shard
 	s.call(func() {

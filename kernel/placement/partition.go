@@ -113,6 +113,9 @@ func (p *Partition) Offset(to kernel.Position) (int64, error) {
 	case kernel.AtTime:
 		offset, _, err := p.TimeOffset(to.Value)
 		return max(offset, start), err
+	case kernel.AtArrival:
+		b, err := p.p.Log.AppendBoundary(to.Value)
+		return b.Offset, p.translate(err)
 	}
 	return start, nil
 }

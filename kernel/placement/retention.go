@@ -3,6 +3,7 @@ package placement
 import (
 	"math"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
@@ -29,6 +30,33 @@ type trimState struct {
 	queued      bool   // queued for the next sweep
 	prioritized int64  // fsm.Partition.Prioritized as of the last event
 	expiring    int64  // Offset of the last fsm.EventExtended
+	age         ageSearch
+}
+
+// ageSearch remembers the last search for a partition's records that are older than its
+// retention, so that a tick rarely reads the index.
+type ageSearch struct {
+	log.AppendBoundary
+	cutoff int64 // the time searched for, in ms
+}
+
+// A search is repeated after a fraction of the retention age at the earliest, which limits the
+// number of trims.
+const (
+	ageSearchFraction    = 32
+	maxAgeSearchInterval = 5 * time.Minute // Kafka's log.retention.check.interval.ms
+)
+
+// olderThan returns an offset below which all records of p were appended at least age before
+// now (ms).
+func (a *ageSearch) olderThan(p *log.Partition, age time.Duration, now int64) int64 {
+	cutoff := now - age.Milliseconds() + 1
+	interval := min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
+	if cutoff < a.cutoff || cutoff > a.Next && cutoff-a.cutoff >= interval {
+		a.AppendBoundary, _ = p.AppendBoundary(cutoff) // an error only lowers it; the scrubber reports the cause
+		a.cutoff = cutoff
+	}
+	return a.Offset
 }
 
 // floorMoved notes that more of a partition may be deleted.
@@ -116,7 +144,7 @@ func (s *shard) deletable(p *partition) int64 {
 	start, end := p.Log.Start(), p.Log.End()
 	old := start
 	if r.Age > 0 {
-		old = min(p.Age.Before(s.clock.wall()-r.Age.Milliseconds()), end)
+		old = p.trim.age.olderThan(p.Log, r.Age, s.clock.wall())
 	}
 	bounded := r.Bytes > 0 && p.Log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
 	if !r.Delete && old <= start && !bounded {
@@ -257,10 +285,13 @@ func (s *shard) keepWithin(p *partition, owned int64) int64 {
 	if keep <= 0 || p.Log.Bytes() <= keep {
 		return start
 	}
+	if keep == kernel.RetainNoBytes {
+		return p.Log.End()
+	}
 	if owned < p.Log.End() { // unsettled records do not count
 		keep += p.Log.BytesFrom(owned)
 	}
-	if at, err := p.Log.SizeOffset(keep); err == nil { // unreadable records are deleted by age instead
+	if at, err := p.Log.RetainedOffset(keep); err == nil { // unreadable records are deleted by age instead
 		start = max(start, at)
 	}
 	return start

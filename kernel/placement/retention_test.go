@@ -57,24 +57,24 @@ func TestRetentionKeepsNewRecords(t *testing.T) {
 	}
 }
 
-// TestRetentionAgeStartsWhenSet checks that existing records age from the time at which
-// age-based retention is enabled.
-func TestRetentionAgeStartsWhenSet(t *testing.T) {
+// TestRetentionAgeAppliesToExistingRecords checks that records age from their append, even if
+// age-based retention is enabled later.
+func TestRetentionAgeAppliesToExistingRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 	g.fsm.SetLog(log.NewVolatile())
 	applyAt(g, wall-1000, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{}}, 1))
 	applyAt(g, wall-1000, nil)
-	applyAt(g, wall-1000, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 2))
+	applyAt(g, wall-1, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 2))
 	s, p := g.shards[0], g.partition(1)
 	s.step()
 	s.clock.now = func() time.Time { return time.UnixMilli(wall - 1) }
 	if start := s.deletable(p); start != 0 {
 		t.Errorf("deletable offset before the retention age = %d, want 0", start)
 	}
-	s.clock.now = func() time.Time { return time.UnixMilli(wall) }
+	s.clock.now = func() time.Time { return time.UnixMilli(wall + 1000/ageSearchFraction) }
 	if start := s.deletable(p); start != 1 {
-		t.Errorf("deletable offset at the retention age = %d, want 1", start)
+		t.Errorf("deletable offset after the retention age = %d, want 1", start)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestRetentionBytes(t *testing.T) {
 	must(t, err)
 	publishWide(t, g, g.Targets(parts[0], free[0]), 500)
 	p, q := g.partition(parts[0]).Log, g.partition(free[0]).Log
-	eventually(t, g, "a trim of the topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes })
+	eventually(t, g, "a trim of the topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes*5/4 })
 	if p.Start() != 0 {
 		t.Fatalf("start offset with unsettled records = %d, want 0", p.Start())
 	}
@@ -215,8 +215,8 @@ func TestRetentionBytes(t *testing.T) {
 	if ready, _, _ := g.Count(id); ready != 200 || p.Start() > 300 {
 		t.Fatalf("got %d ready and start offset %d, want 200 and at most 300", ready, p.Start())
 	}
-	if settled := p.BytesFrom(p.Start()) - p.BytesFrom(300); settled < keep.Bytes/2 || settled > keep.Bytes*5/4 {
-		t.Errorf("retained %d settled bytes, want 50 to 125 KiB", settled)
+	if settled := p.BytesFrom(p.Start()) - p.BytesFrom(300); settled < keep.Bytes*9/10 || settled > keep.Bytes*5/4 {
+		t.Errorf("retained %d settled bytes, want 90 to 125 KiB", settled)
 	}
 	n.close(g)
 	g = n.open()

@@ -84,9 +84,12 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.Group) *kernel.Limits {
 	return &l
 }
 
-// Retention returns a topic's effective retention, including its cleanup policy.
+// Retention returns a topic's effective retention, including its cleanup policy and
+// timestamp type.
 func (v *View) Retention(t *kernel.Topic) kernel.Retention {
-	return t.Config.Cleanup(v.RetentionLimits(t))
+	r := t.Config.Cleanup(v.RetentionLimits(t))
+	r.LogAppendTime = t.Config.UsesLogAppendTime()
+	return r
 }
 
 // RetentionLimits returns a topic's age and size limits, including policies if it is a queue.

@@ -409,7 +409,8 @@ func isAdditionalGroup(name string) bool {
 }
 
 // startOffset parses a position in the syntax of RabbitMQ's x-stream-offset: first,
-// last, next, an offset, a timestamp in seconds, or an age such as "7D".
+// last, next, an offset, a timestamp in seconds, or an age such as "7D". Times refer to
+// the arrival of a message, not to its timestamp property.
 func startOffset(v any) (p kernel.Position, problem string) {
 	switch v := v.(type) {
 	case string:
@@ -425,12 +426,12 @@ func startOffset(v any) (p kernel.Position, problem string) {
 		if !ok {
 			return p, "expected first, last, next, an offset, a timestamp or a duration such as '7D'"
 		}
-		return kernel.Position{Kind: kernel.AtTime, Value: max(time.Now().Add(-age).UnixMilli(), 0)}, ""
+		return kernel.Position{Kind: kernel.AtArrival, Value: max(kernel.Millis()-age.Milliseconds(), 0)}, ""
 	case wire.Timestamp:
 		if v > math.MaxInt64/1000 {
 			return p, fmt.Sprintf("{value_too_large,%d}", uint64(v))
 		}
-		return kernel.Position{Kind: kernel.AtTime, Value: int64(v) * 1000}, ""
+		return kernel.Position{Kind: kernel.AtArrival, Value: int64(v) * 1000}, ""
 	}
 	n, ok := argument(v).(int64)
 	switch {

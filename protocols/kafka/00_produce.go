@@ -51,7 +51,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 				call.failed(rp, code, nil)
 				continue
 			}
-			if code, err := c.prepareBatch(req.Version, t.Config, qp.Records, rp); code != 0 {
+			if code, err := call.prepareBatch(req.Version, t.Config, qp.Records, rp); code != 0 {
 				call.countDiscarded(t.Name, 1, err)
 				call.failed(rp, code, err)
 				continue
@@ -133,7 +133,8 @@ func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTo
 
 // prepareBatch verifies that the records of one partition are exactly one batch that the
 // topic accepts, and sets its maximum timestamp.
-func (c *conn) prepareBatch(version int16, config kernel.TopicConfig, batch kernel.Batch, rp *kmsg.ProduceResponseTopicPartition) (int16, error) {
+func (call *produceCall) prepareBatch(version int16, config kernel.TopicConfig, batch kernel.Batch, rp *kmsg.ProduceResponseTopicPartition) (int16, error) {
+	c := call.conn
 	if limit := c.srv.maxBatchBytes(config); len(batch) > limit {
 		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)", len(batch), limit, kernel.MaxMessageBytes)
 	}
@@ -141,44 +142,41 @@ func (c *conn) prepareBatch(version int16, config kernel.TopicConfig, batch kern
 	if code != 0 {
 		return code, err
 	}
-	if sum.NullKey >= 0 && config.Compacts() {
-		const reason = "a compacted topic cannot accept a record without a key"
-		rejected := kmsg.NewProduceResponseTopicPartitionErrorRecord()
-		rejected.RelativeOffset, rejected.ErrorMessage = sum.NullKey, optional(reason)
-		rp.ErrorRecords = append(rp.ErrorRecords, rejected)
-		return kerr.InvalidRecord.Code, errors.New(reason)
+	now := time.Now().UnixMilli()
+	if rules := newRecordRules(config, now); !rules.allow(sum) {
+		return call.refuseRecords(&rules, sum, batch, rp)
 	}
-	if config[kernel.TimestampType] == "LogAppendTime" {
-		rp.LogAppendTime = time.Now().UnixMilli()
-		batch.SetMaxTimestamp(rp.LogAppendTime, true)
+	if config.UsesLogAppendTime() {
+		rp.LogAppendTime = now
+		batch.SetMaxTimestamp(now, true)
 		return 0, nil
-	}
-	if config != nil && sum.MinTimestamp != kernel.NoTimestamp {
-		if err := checkTimestamps(config, sum, time.Now().UnixMilli()); err != nil {
-			return kerr.InvalidTimestamp.Code, err
-		}
 	}
 	batch.SetMaxTimestamp(sum.MaxTimestamp, false)
 	return 0, nil
 }
 
-// checkTimestamps enforces the topic's limits on the distance between record timestamps
-// and now (KIP-937).
-func checkTimestamps(config kernel.TopicConfig, sum kernel.BatchSummary, now int64) error {
-	before, after := kernel.TimestampBeforeMs, kernel.TimestampAfterMs
-	if !config.Has(before) && config.Has(kernel.TimestampDiffMs) {
-		before = kernel.TimestampDiffMs
+// maxRecordErrors limits the invalid records that one response names, because a small
+// compressed batch can hold millions. It is librdkafka's default batch.num.messages.
+const maxRecordErrors = 10_000
+
+// refuseRecords names the records of a batch that break the rules (KIP-467), and returns the
+// batch's error.
+func (call *produceCall) refuseRecords(rules *recordRules, sum kernel.BatchSummary, batch kernel.Batch, rp *kmsg.ProduceResponseTopicPartition) (int16, error) {
+	if !call.conn.beginDecode(batch) {
+		return kerr.UnknownServerError.Code, nil
 	}
-	if !config.Has(after) && config.Has(kernel.TimestampDiffMs) {
-		after = kernel.TimestampDiffMs
+	defer call.conn.endDecode(batch)
+	err := batch.EachRecord(func(v *kernel.View) bool {
+		if reason := rules.violation(v); reason != nil && call.recordErrors < maxRecordErrors {
+			call.recordErrors++
+			rp.ErrorRecords = append(rp.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{RelativeOffset: int32(v.Offset), ErrorMessage: reason})
+		}
+		return call.recordErrors < maxRecordErrors
+	})
+	if err != nil {
+		return batchCode(err), err
 	}
-	switch {
-	case config.Has(before) && sum.MinTimestamp < now-config.Int(before):
-		return fmt.Errorf("timestamp %d is more than %s ms in the past (%s)", sum.MinTimestamp, config[before], before)
-	case config.Has(after) && sum.MaxTimestamp > now && sum.MaxTimestamp-now > config.Int(after):
-		return fmt.Errorf("timestamp %d is more than %s ms in the future (%s)", sum.MaxTimestamp, config[after], after)
-	}
-	return nil
+	return rules.batchError(sum)
 }
 
 // validateBatch checks the format of a batch and of its records.
@@ -189,21 +187,38 @@ func (c *conn) validateBatch(version int16, batch kernel.Batch) (sum kernel.Batc
 	if batch.Transactional() {
 		return sum, kerr.InvalidTxnState.Code, nil
 	}
-	if codec := batch.Codec(); codec != kernel.Uncompressed {
-		if codec == kernel.Zstandard && version < 7 {
-			return sum, kerr.UnsupportedCompressionType.Code, nil
-		}
-		select { // bounds the memory of all decompression on the node
-		case c.srv.decompressSlots <- struct{}{}:
-			defer func() { <-c.srv.decompressSlots }()
-		case <-c.ctx.Done():
-			return sum, kerr.UnknownServerError.Code, nil
-		}
+	if batch.Codec() == kernel.Zstandard && version < 7 {
+		return sum, kerr.UnsupportedCompressionType.Code, nil
 	}
+	if !c.beginDecode(batch) {
+		return sum, kerr.UnknownServerError.Code, nil
+	}
+	defer c.endDecode(batch)
 	if sum, err = batch.ValidateRecords(); err != nil {
 		return sum, batchCode(err), err
 	}
 	return sum, 0, nil
+}
+
+// beginDecode waits until the batch may be decompressed, which bounds the memory of all
+// decompression on the node. It returns false if the connection ends first. Otherwise the
+// caller must call endDecode.
+func (c *conn) beginDecode(batch kernel.Batch) bool {
+	if batch.Codec() == kernel.Uncompressed {
+		return true
+	}
+	select {
+	case c.srv.decompressSlots <- struct{}{}:
+		return true
+	case <-c.ctx.Done():
+		return false
+	}
+}
+
+func (c *conn) endDecode(batch kernel.Batch) {
+	if batch.Codec() != kernel.Uncompressed {
+		<-c.srv.decompressSlots
+	}
 }
 
 // producer matches the kernel's publish completions to a connection's Produce
@@ -233,12 +248,13 @@ type produceSlot struct {
 
 // produceCall is one Produce request in flight.
 type produceCall struct {
-	conn     *conn
-	reply    *reply
-	resp     *kmsg.ProduceResponse
-	acksZero bool // acks=0
-	left     atomic.Int32
-	errors   atomic.Bool
+	conn         *conn
+	reply        *reply
+	resp         *kmsg.ProduceResponse
+	acksZero     bool // acks=0
+	recordErrors int  // named in resp; used by the reader only
+	left         atomic.Int32
+	errors       atomic.Bool
 	// backpressure is set when a batch was refused for lack of disk space or memory.
 	backpressure atomic.Bool
 }

@@ -136,7 +136,7 @@ func (c *conn) findByID(id kernel.TopicID) foundTopic {
 
 func (c *conn) findByName(name string, create bool) foundTopic {
 	t, code := c.topic(name)
-	if code == kerr.UnknownTopicOrPartition.Code && create {
+	if code == kerr.UnknownTopicOrPartition.Code && create && !isKafkaInternal(name) {
 		t, code = c.createTopic(name)
 	}
 	if code != 0 {

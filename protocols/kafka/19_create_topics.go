@@ -57,6 +57,9 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code, "a topic name must have 1 to 249 characters from a-z A-Z 0-9 . _ -"
 	}
+	if isKafkaInternal(name) {
+		return nil, kerr.InvalidTopicException.Code, fmt.Sprintf("the name '%s' is reserved for an internal topic of Kafka", name)
+	}
 	switch code := c.authorize(kernel.Configure, topology.KindTopic, name); code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code:

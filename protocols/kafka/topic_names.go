@@ -89,6 +89,13 @@ func visible(t *kernel.Topic) (k string, ok bool) {
 	return kafkaName(t.Name)
 }
 
+// isKafkaInternal reports whether Kafka keeps its own state in a topic of this name. Trivium
+// has no such topics, and Kafka clients cannot create them: a tool that reads group offsets
+// from one would take an empty topic for a cluster without groups.
+func isKafkaInternal(name string) bool {
+	return name == "__consumer_offsets" || name == "__transaction_state" || name == "__share_group_state"
+}
+
 // legalName reports whether Kafka allows name as a topic name.
 func legalName(name string) bool {
 	for i := 0; i < len(name); i++ {

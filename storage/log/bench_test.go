@@ -53,7 +53,7 @@ func BenchmarkLinkTrim(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		index++
-		body := f.log.NewBody(index, data)
+		body := f.log.NewBody(index, 0, data)
 		p.Link(p.End(), body, 6, len(data)-6, 0, 0)
 		p.Trim(p.End() - 10)
 	}

@@ -25,6 +25,7 @@ type Body struct {
 	log   *Log
 	index uint64
 	size  int
+	time  int64 // when its batches were appended, ms
 
 	links  atomic.Int32 // references from partition heads and, in a volatile log, from flushes
 	shared bool         // some batch has several targets
@@ -34,9 +35,10 @@ type Body struct {
 }
 
 // NewBody returns the body of the entry at index. data is the entry's whole payload, as
-// Source returns it; it is retained and must not change.
-func (l *Log) NewBody(index uint64, data []byte) *Body {
-	b := &Body{log: l, index: index, size: len(data), last: -1}
+// Source returns it; it is retained and must not change. time is when its batches count as
+// appended, in Unix milliseconds, and must not be lower than that of an earlier entry.
+func (l *Log) NewBody(index uint64, time int64, data []byte) *Body {
+	b := &Body{log: l, index: index, size: len(data), time: time, last: -1}
 	if l.source == nil {
 		b.data.Store(&data) // never evicted, because there is no Source
 	} else {

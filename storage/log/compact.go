@@ -41,7 +41,8 @@ type CompactionPolicy struct {
 	Limit int64
 	// DirtyRatio is the uncompacted fraction of the bytes below Limit that starts a pass.
 	DirtyRatio float64
-	// Overdue starts a pass if the first uncompacted batch has at most this timestamp (ms).
+	// Overdue starts a pass if the first uncompacted batch has at most this timestamp or
+	// append time (ms).
 	Overdue int64
 	// Now is the current time and TombstoneAge the time for which tombstones stay, in ms.
 	Now, TombstoneAge int64
@@ -133,14 +134,14 @@ func (p *Partition) passTarget(s snapshot, clean, limit int64, policy *Compactio
 	if dirtyBytes >= policy.DirtyRatio*(dirtyBytes+cleanBytes) {
 		return target
 	}
-	if w := (walker{p: p, snapshot: s}); policy.Overdue >= 0 && w.seek(clean) == nil && !w.done && w.entry.MaxTime <= policy.Overdue {
+	if w := (walker{p: p, snapshot: s}); policy.Overdue >= 0 && w.seek(clean) == nil && !w.done && min(w.entry.MaxTime, w.entry.Appended) <= policy.Overdue {
 		return target
 	}
 	return 0
 }
 
 // Unflushed returns the size of the partition's head in bytes and the timestamp (ms) of its
-// first batch. Both are 0 if the head is empty.
+// first batch, or its append time if that is earlier. Both are 0 if the head is empty.
 func (p *Partition) Unflushed() (bytes, timestamp int64) {
 	s := p.snapshot()
 	if len(s.head) == 0 {
@@ -150,13 +151,14 @@ func (p *Partition) Unflushed() (bytes, timestamp int64) {
 	for i := range s.runs {
 		bytes -= s.runs[i].Bytes
 	}
-	return max(bytes, 1), s.head[0].maxTS
+	return max(bytes, 1), min(s.head[0].maxTS, s.head[0].body.time)
 }
 
 // compaction is the state of a plan that runs a CompactionStep.
 type compaction struct {
 	CompactionStep
 	clean int64 // cleanOffset of the partition at the plan's index
+	last  int64 // last offset of the partition at that index
 }
 
 // Compact begins a compaction step at the given log index, which becomes the ID of the new
@@ -165,6 +167,7 @@ func (l *Log) Compact(index uint64, step CompactionStep) *Plan {
 	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}, merge: true, compaction: &compaction{CompactionStep: step}}
 	if p := l.parts[step.Partition]; p != nil {
 		plan.parts = []capture{{p: p, start: p.start.Load()}}
+		plan.compaction.last = p.End() - 1
 	}
 	l.begin(plan)
 	return plan
@@ -278,6 +281,7 @@ func (p *Plan) scan(runs []run, from, to int64, fn func(*run, *segment.Entry, []
 		}
 		for i, rest := 0, buf; i < len(pending); i++ {
 			e := &pending[i]
+			applyAppendTime(rest[:e.Length], e)
 			if err := fn(r, e, rest[:e.Length]); err != nil {
 				return err
 			}
@@ -337,11 +341,13 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 		unpaced int
 	)
 	// A tombstone may go only when no older record of its key remains: below step.clean.
+	// As in Kafka, the partition's last record stays. Some clients start again from the
+	// beginning when a log ends in an empty batch.
 	keep := func(v *record.View) bool {
 		switch {
 		case v.Offset < c.start:
 			return false
-		case v.Offset >= keys.to || v.Key == nil || v.IsControl():
+		case v.Offset >= keys.to || v.Offset == step.last || v.Key == nil || v.IsControl():
 			return true
 		}
 		return !(expired && v.IsTombstone() && v.Offset < step.clean) && !keys.supersedes(v.Key, v.Offset)
@@ -356,14 +362,19 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 		if err != nil {
 			return r.malformed(e, err)
 		}
-		// The last batch stays even if it is empty, so that consumers can advance to the end.
+		// The step's last batch stays even if it is empty, so that the run keeps its end.
 		if record.Count(out) == 0 && e.Last()+1 < end {
 			return nil
 		}
-		if tombstones && e.Last() < compacted {
+		// An expired tombstone that stays as the last record waits for the next pass.
+		waits := expired && e.Last() == step.last && e.Last() < step.clean
+		if tombstones && e.Last() < compacted && !waits {
 			horizon = earlierHorizon(horizon, record.DeleteHorizon(out))
 		}
-		index = append(index, segment.Entry{Base: e.Base, Pos: w.Pos(), Length: int32(len(out)), LastDelta: e.LastDelta, MaxTime: record.MaxTimestamp(out)})
+		index = append(index, segment.Entry{
+			Base: e.Base, Pos: w.Pos(), Length: int32(len(out)), LastDelta: e.LastDelta,
+			MaxTime: record.MaxTimestamp(out), Appended: e.Appended,
+		})
 		if err := w.Append(out, 1); err != nil {
 			return err
 		}

@@ -234,7 +234,11 @@ func TestCompactionModel(t *testing.T) {
 					m.now += 20
 				}
 				p := m.leader.log.Partition(id)
-				if got := readKeyed(t, p); len(got) != len(lastValues(got)) {
+				got := readKeyed(t, p)
+				if n := len(got); n > 0 && got[n-1].offset == p.End()-1 && got[n-1].value == "" {
+					got = got[:n-1] // the last record stays, even as an expired tombstone
+				}
+				if len(got) != len(lastValues(got)) {
 					t.Errorf("partition %d after full compaction: got %v, want one record per live key", id, got)
 				}
 				if tail, err := p.Read(max(p.End()-1, p.Start()), 1, nil); p.Start() < p.End() && (err != nil || len(tail) == 0) {
@@ -282,4 +286,44 @@ func TestCompactionKeepsTombstonesAndOtherPartitions(t *testing.T) {
 	if got := len(scan(t, other, 0)); got != 4 {
 		t.Errorf("the other partition has %d records, want 4", got)
 	}
+}
+
+// An expired tombstone stays while it is the last record, without causing further steps, and
+// goes in the pass that follows the next append.
+func TestCompactionKeepsLastRecord(t *testing.T) {
+	f := newFixture(t, 0)
+	p := f.create(1)
+	publish := func(keys ...string) {
+		var b record.Builder
+		for i, key := range keys {
+			b.Append(&record.Record{Key: []byte(key), Timestamp: p.End() + int64(i)})
+		}
+		f.publish(b.Bytes(), p)
+		f.flush()
+	}
+	compact := func(now int64, want string) {
+		t.Helper()
+		for steps := 0; ; steps++ {
+			due, ok := p.NextCompaction(CompactionPolicy{Limit: math.MaxInt64, Overdue: -1, Now: now, TombstoneAge: 100, StepBytes: 1 << 20})
+			if !ok {
+				break
+			}
+			if steps == 3 {
+				t.Fatalf("at %d: compaction does not finish", now)
+			}
+			plan := f.log.Compact(f.wal.append(nil), due.CompactionStep)
+			if err := errors.Join(plan.Write(), f.log.Install(plan)); err != nil {
+				t.Fatal(err)
+			}
+			plan.Release()
+		}
+		if got := fmt.Sprint(readKeyed(t, p)); got != want {
+			t.Errorf("at %d: records = %s, want %s", now, got, want)
+		}
+	}
+	publish("a", "b")
+	compact(1000, "[{0 a } {1 b }]")
+	compact(1100, "[{1 b }]")
+	publish("c")
+	compact(1101, "[{2 c }]")
 }

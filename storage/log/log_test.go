@@ -108,7 +108,7 @@ func (f *fixture) publish(b []byte, parts ...*Partition) {
 }
 
 func link(l *Log, index uint64, data []byte, parts ...*Partition) {
-	body := l.NewBody(index, data)
+	body := l.NewBody(index, int64(index), data)
 	b := data[6:]
 	for _, p := range parts {
 		p.Link(p.End(), body, 6, len(b), record.LastOffsetDelta(b), record.MaxTimestamp(b))
@@ -454,7 +454,7 @@ func TestCursorHoles(t *testing.T) {
 	equal(t, scan(t, p, 1), []rec{{1, "a/1"}, {3, "z/0"}})
 	// A hole between batches.
 	data := append([]byte("entry:"), batch("h", 2, 0)...)
-	body := f.log.NewBody(f.wal.append(data), data)
+	body := f.log.NewBody(f.wal.append(data), 0, data)
 	p.Link(100, body, 6, len(data)-6, 1, 0)
 	for range 2 {
 		equal(t, scan(t, p, 3), []rec{{3, "z/0"}, {100, "h/0"}, {101, "h/1"}})
@@ -473,7 +473,7 @@ func TestLinkBelowEndPanics(t *testing.T) {
 			t.Fatal("Link below the end offset did not panic")
 		}
 	}()
-	body := f.log.NewBody(9, make([]byte, 100))
+	body := f.log.NewBody(9, 0, make([]byte, 100))
 	p.Link(1, body, 0, 100, 0, 0)
 }
 

@@ -67,7 +67,7 @@ func (m *machine) apply(index uint64, data []byte) {
 	case cmdDrop:
 		m.log.Drop(uint64(targets[0]))
 	case cmdPublish:
-		body := m.log.NewBody(index, data)
+		body := m.log.NewBody(index, 0, data)
 		for _, id := range targets {
 			p := m.log.Partition(uint64(id))
 			p.Link(p.End(), body, off, len(rest), record.LastOffsetDelta(rest), record.MaxTimestamp(rest))

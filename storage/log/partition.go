@@ -14,15 +14,24 @@ import (
 // ref locates a batch in the head, that is, one that is not flushed yet. The field order
 // keeps its size at 40 bytes.
 type ref struct {
-	base      int64
-	maxTS     int64
-	body      *Body
-	off       uint32
-	length    uint32
-	lastDelta int32
+	base          int64
+	maxTS         int64
+	body          *Body
+	off           uint32
+	length        uint32
+	lastDelta     int32
+	logAppendTime bool // see segment.Entry
 }
 
 func (r *ref) last() int64 { return r.base + int64(r.lastDelta) }
+
+// entry returns the batch's index entry, without Pos and Shared.
+func (r *ref) entry() segment.Entry {
+	return segment.Entry{
+		Base: r.base, Length: int32(r.length), LastDelta: r.lastDelta,
+		MaxTime: r.maxTS, Appended: r.body.time, LogAppendTime: r.logAppendTime,
+	}
+}
 
 // run is the part of a partition that is stored in one segment.
 type run struct {
@@ -87,6 +96,16 @@ func (p *Partition) Bytes() int64 { return p.size.Load() }
 // A batch with several targets must be linked to them consecutively, so that it is
 // recognized as shared and stored once.
 func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int32, maxTS int64) {
+	p.link(base, body, off, length, lastDelta, maxTS, false)
+}
+
+// LinkWithAppendTime is Link for a batch whose records get the body's time as their timestamp
+// (KIP-32) when they are read from this partition. Its other targets are not affected.
+func (p *Partition) LinkWithAppendTime(base int64, body *Body, off, length int, lastDelta int32) {
+	p.link(base, body, off, length, lastDelta, body.time, true)
+}
+
+func (p *Partition) link(base int64, body *Body, off, length int, lastDelta int32, maxTS int64, logAppendTime bool) {
 	if base < p.end.Load() || lastDelta < 0 || off < 0 || length <= 0 || off+length > body.size {
 		panic(fmt.Sprintf("log: link of offset %d, end %d, batch [%d,+%d) of %d bytes", base, p.end.Load(), off, length, body.size))
 	}
@@ -103,7 +122,7 @@ func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int3
 	if len(p.head) == cap(p.head) {
 		p.trimmed = 0 // append moves the head to a new array
 	}
-	p.head = append(p.head, ref{base: base, maxTS: maxTS, body: body, off: uint32(off), length: uint32(length), lastDelta: lastDelta})
+	p.head = append(p.head, ref{base: base, maxTS: maxTS, body: body, off: uint32(off), length: uint32(length), lastDelta: lastDelta, logAppendTime: logAppendTime})
 	end := base + int64(lastDelta) + 1
 	p.end.Store(end)
 	if p.watches != nil {

@@ -73,6 +73,7 @@ func (w *walker) readHead(dst []byte) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, batch...)
 	record.Stamp(dst[at:], w.entry.Base, record.LeaderEpoch(dst[at:]))
+	applyAppendTime(dst[at:], &w.entry)
 	return dst, nil
 }
 
@@ -96,7 +97,14 @@ func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 		}
 		entries = append(entries, w.entry)
 	}
-	return w.runs[w.run].seg.file().Batches(dst, entries...)
+	at := len(dst)
+	dst, err := w.runs[w.run].seg.file().Batches(dst, entries...)
+	for i := 0; at < len(dst); i++ { // after an error, dst has the batches before it
+		end := at + int(entries[i].Length)
+		applyAppendTime(dst[at:end], &entries[i])
+		at = end
+	}
+	return dst, err
 }
 
 // TimeOffset returns the offset and timestamp of the first record whose timestamp is at
@@ -160,46 +168,56 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 }
 
 // SizeOffset returns the lowest batch boundary after which the partition holds at most
-// keep bytes, for size-based retention. The result is at least Start, and is End if the
-// last batch alone exceeds keep.
+// keep bytes. The result is at least Start, and is End if the last batch alone exceeds keep.
 func (p *Partition) SizeOffset(keep int64) (int64, error) {
+	_, end, err := p.batchExceeding(keep)
+	return end, err
+}
+
+// RetainedOffset returns the highest batch boundary after which the partition holds at least
+// keep bytes, or Start if it is smaller than that. keep must be positive.
+func (p *Partition) RetainedOffset(keep int64) (int64, error) {
+	base, _, err := p.batchExceeding(keep - 1)
+	return base, err
+}
+
+// batchExceeding adds up the batches from the newest to the oldest, and returns the offsets
+// [base, end) of the one with which they exceed size bytes. Both are at least Start, and are
+// Start if there is no such batch.
+func (p *Partition) batchExceeding(size int64) (base, end int64, err error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
-		offset, err := w.sizeOffset(keep)
+		base, end, err = w.batchExceeding(size)
 		if err == nil || !stale(err) || try == maxTries {
-			return offset, err
+			return max(w.start, base), max(w.start, end), err
 		}
 	}
 }
 
-func (w *walker) sizeOffset(keep int64) (int64, error) {
+func (w *walker) batchExceeding(size int64) (base, end int64, err error) {
 	if w.dropped {
-		return 0, ErrDropped
+		return 0, 0, ErrDropped
 	}
-	var left int64 // bytes after the current run or reference
-	from := w.end
+	var total int64
 	for i := len(w.head) - 1; i >= 0; i-- {
-		if left += int64(w.head[i].length); left > keep {
-			return max(w.start, from), nil
+		r := &w.head[i]
+		total += int64(r.length)
+		if total > size {
+			return r.base, r.last() + 1, nil
 		}
-		from = w.head[i].base
 	}
 	for i := len(w.runs) - 1; i >= 0; i-- {
-		r := &w.runs[i]
-		if left+r.Bytes <= keep {
-			left += r.Bytes
-			from = r.Base
+		total += w.runs[i].Bytes
+		if total <= size {
 			continue
 		}
-		// The boundary is inside this run.
-		excess := left + r.Bytes - keep
-		err := w.seek(r.Base)
-		for err == nil && !w.done && w.run == i && excess > 0 {
-			excess -= int64(w.entry.Length)
-			from = w.entry.Last() + 1
-			err = w.next()
+		for err = w.seek(w.runs[i].Base); err == nil && w.run == i; err = w.next() {
+			total -= int64(w.entry.Length)
+			if total <= size {
+				return w.entry.Base, w.entry.Last() + 1, nil
+			}
 		}
-		return max(w.start, from), err
+		return 0, 0, err
 	}
-	return w.start, nil
+	return 0, 0, nil
 }

@@ -30,6 +30,13 @@ func TestTimeAndSizeOffset(t *testing.T) {
 			t.Errorf("SizeOffset(%d) = %d, %v; want %d", c.keep, off, err, c.offset)
 		}
 	}
+	for _, c := range []struct{ keep, offset int64 }{
+		{1, 27}, {one, 27}, {one + 1, 24}, {5 * one, 15}, {6*one + 1, 9}, {10*one - 1, 0}, {11 * one, 0},
+	} {
+		if off, err := p.RetainedOffset(c.keep); err != nil || off != c.offset {
+			t.Errorf("RetainedOffset(%d) = %d, %v; want %d", c.keep, off, err, c.offset)
+		}
+	}
 	p.Trim(20)
 	if off, ts, err := p.TimeOffset(0); err != nil || off != 20 || ts != 602 {
 		t.Errorf("TimeOffset(0) after Trim = %d, %d, %v; want 20, 602", off, ts, err)

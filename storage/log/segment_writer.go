@@ -25,9 +25,9 @@ type source struct {
 func (c *capture) each(fn func(source, segment.Entry) error) error {
 	for i := range c.refs {
 		r := &c.refs[i]
-		err := fn(source{body: r.body, pos: int64(r.off)}, segment.Entry{Base: r.base, Length: int32(r.length),
-			LastDelta: r.lastDelta, MaxTime: r.maxTS, Shared: r.body.shared})
-		if err != nil {
+		e := r.entry()
+		e.Shared = r.body.shared
+		if err := fn(source{body: r.body, pos: int64(r.off)}, e); err != nil {
 			return err
 		}
 	}

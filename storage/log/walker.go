@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"slices"
 	"sort"
 
 	"github.com/trivium-mq/trivium/storage/record"
@@ -75,7 +76,7 @@ func (w *walker) checkMissing(offset int64) error {
 // seekRun moves to the first entry of the current run whose last offset is at least
 // offset. The run's End must exceed offset.
 func (w *walker) seekRun(offset int64) error {
-	page, err := w.searchPages(offset)
+	page, err := w.searchPages(func(page []byte) bool { return segment.PageBase(page, 0) <= offset })
 	if err != nil {
 		return err
 	}
@@ -90,9 +91,9 @@ func (w *walker) seekRun(offset int64) error {
 	return w.next() // offset is in a gap after that batch
 }
 
-// searchPages returns the last readable page whose first batch starts at or below
-// offset, or the first page if there is none.
-func (w *walker) searchPages(offset int64) (int, error) {
+// searchPages returns the last readable page of the current run for which before is true, or
+// the first page if there is none. before must be false for all pages after that one.
+func (w *walker) searchPages(before func(page []byte) bool) (int, error) {
 	lo, hi := 0, w.pages()
 	for hi-lo > 1 {
 		mid := int(uint(lo+hi) >> 1)
@@ -100,7 +101,7 @@ func (w *walker) searchPages(offset int64) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if page != nil && segment.PageBase(page, 0) <= offset {
+		if page != nil && before(page) {
 			lo = at
 		} else {
 			hi = mid
@@ -168,8 +169,7 @@ func (w *walker) setHead() {
 		w.done = true
 		return
 	}
-	r := &w.head[w.i]
-	w.entry = segment.Entry{Base: r.base, Length: int32(r.length), LastDelta: r.lastDelta, MaxTime: r.maxTS}
+	w.entry = w.head[w.i].entry()
 }
 
 // next moves to the following batch. It may be retried after an error.
@@ -228,6 +228,24 @@ func (w *walker) headBatch() ([]byte, error) {
 // records returns the header and the decompressed record section of the current batch.
 // Both are shared and must not be modified.
 func (w *walker) records() (header, records []byte, err error) {
+	header, records, err = w.storedRecords()
+	if err == nil && w.entry.LogAppendTime {
+		header = slices.Clone(header[:record.HeaderSize])
+		applyAppendTime(header, &w.entry)
+	}
+	return header, records, err
+}
+
+// applyAppendTime gives a private copy of a batch the timestamps that it has in the partition
+// of e.
+func applyAppendTime(batch []byte, e *segment.Entry) {
+	if e.LogAppendTime {
+		record.SetMaxTimestamp(batch, e.MaxTime, true)
+	}
+}
+
+// storedRecords is records without applyAppendTime.
+func (w *walker) storedRecords() (header, records []byte, err error) {
 	l := w.p.log
 	if w.inHead() {
 		batch, err := w.headBatch()

@@ -19,8 +19,8 @@ type Summary struct {
 	// MinTimestamp and MaxTimestamp bound the timestamps in ms, ignoring records whose
 	// timestamp is NoTimestamp. Both are NoTimestamp if no record has one.
 	MinTimestamp, MaxTimestamp int64
-	// NullKey is the index of the first record with a null key, or -1.
-	NullKey int32
+	// NullKey reports whether a record has a null key.
+	NullKey bool
 }
 
 // NoTimestamp is the timestamp of a record that has none.
@@ -29,7 +29,7 @@ const NoTimestamp = -1
 // ValidateRecords checks and summarizes the records of a batch that passed
 // ValidateHeader. d decompresses a compressed batch; nil has the default limits.
 func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
-	sum := Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64, NullKey: -1}
+	sum := Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64}
 	data, err := Records(batch, d)
 	if err != nil {
 		return sum, err
@@ -46,8 +46,8 @@ func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
 		if v.Timestamp != NoTimestamp {
 			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, v.Timestamp), max(sum.MaxTimestamp, v.Timestamp)
 		}
-		if v.Key == nil && sum.NullKey < 0 {
-			sum.NullKey = it.prev
+		if v.Key == nil {
+			sum.NullKey = true
 		}
 	}
 	if sum.MinTimestamp > sum.MaxTimestamp {

@@ -163,6 +163,11 @@ func PageBase(page []byte, i int) int64 {
 	return int64(binary.BigEndian.Uint64(page[i*EntrySize:]))
 }
 
+// PageAppended returns Entry.Appended of entry i without decoding the rest, for searches.
+func PageAppended(page []byte, i int) int64 {
+	return int64(binary.BigEndian.Uint64(page[i*EntrySize+32:]))
+}
+
 // Batches appends the batches of entries to dst and stamps each with its base offset.
 // The batches must be contiguous in the file. If one is corrupt, Batches returns those
 // before it and a *CorruptionError.

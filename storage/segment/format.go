@@ -18,17 +18,17 @@ import (
 )
 
 // Version is the version byte of the format.
-const Version = 2
+const Version = 3
 
 // Sizes of the parts in bytes.
 const (
 	HeaderSize = 32
-	EntrySize  = 32
-	RunSize    = 80
+	EntrySize  = 40
+	RunSize    = 96
 	FooterSize = 64
 
 	// PageEntries is the number of index entries that share one CRC. A page takes about
-	// 4 KiB and is the unit of index reads.
+	// 5 KiB and is the unit of index reads.
 	PageEntries = 128
 	pageSize    = PageEntries*EntrySize + crcSize
 	crcSize     = 4
@@ -74,11 +74,18 @@ type Entry struct {
 	Length    int32 // bytes
 	LastDelta int32 // last offset minus Base
 	MaxTime   int64 // highest record timestamp, ms
+	Appended  int64 // when the batch was appended, ms; never decreases within a partition
 	Shared    bool  // several runs may refer to the batch
+	// LogAppendTime means that MaxTime is the timestamp of every record in this run, whatever
+	// the stored batch says. Other runs that share the batch may keep its timestamps.
+	LogAppendTime bool
 }
 
-// sharedBit marks a shared batch in the stored length.
-const sharedBit = 1 << 31
+// Flags in the top bits of an entry's stored length.
+const (
+	sharedBit        = 1 << 31
+	logAppendTimeBit = 1 << 30
+)
 
 // Last returns the last offset of the batch.
 func (e *Entry) Last() int64 { return e.Base + int64(e.LastDelta) }
@@ -96,6 +103,8 @@ type Run struct {
 	Compacted  int64
 	CleanBytes int64 // size of the batches below Compacted
 	Horizon    int64 // earliest delete horizon of a tombstone below Compacted, in ms; 0 = none
+	// FirstAppended and LastAppended are Entry.Appended of its first and last batch.
+	FirstAppended, LastAppended int64
 }
 
 // pages returns the number of index pages of the run.
@@ -145,9 +154,13 @@ func appendEntry(b []byte, e *Entry) []byte {
 	if e.Shared {
 		length |= sharedBit
 	}
+	if e.LogAppendTime {
+		length |= logAppendTimeBit
+	}
 	b = binary.BigEndian.AppendUint32(b, length)
 	b = binary.BigEndian.AppendUint32(b, uint32(e.LastDelta))
-	return binary.BigEndian.AppendUint64(b, uint64(e.MaxTime))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.MaxTime))
+	return binary.BigEndian.AppendUint64(b, uint64(e.Appended))
 }
 
 func decodeEntry(b []byte) Entry {
@@ -155,10 +168,13 @@ func decodeEntry(b []byte) Entry {
 	return Entry{
 		Base:      int64(binary.BigEndian.Uint64(b)),
 		Pos:       int64(binary.BigEndian.Uint64(b[8:])),
-		Length:    int32(length &^ sharedBit),
+		Length:    int32(length &^ (sharedBit | logAppendTimeBit)),
 		Shared:    length&sharedBit != 0,
 		LastDelta: int32(binary.BigEndian.Uint32(b[20:])),
 		MaxTime:   int64(binary.BigEndian.Uint64(b[24:])),
+		Appended:  int64(binary.BigEndian.Uint64(b[32:])),
+
+		LogAppendTime: length&logAppendTimeBit != 0,
 	}
 }
 
@@ -173,7 +189,9 @@ func appendRun(b []byte, r *Run) []byte {
 	b = binary.BigEndian.AppendUint32(b, 0)
 	b = binary.BigEndian.AppendUint64(b, uint64(r.Compacted))
 	b = binary.BigEndian.AppendUint64(b, uint64(r.CleanBytes))
-	return binary.BigEndian.AppendUint64(b, uint64(r.Horizon))
+	b = binary.BigEndian.AppendUint64(b, uint64(r.Horizon))
+	b = binary.BigEndian.AppendUint64(b, uint64(r.FirstAppended))
+	return binary.BigEndian.AppendUint64(b, uint64(r.LastAppended))
 }
 
 func decodeRun(b []byte) Run {
@@ -188,6 +206,9 @@ func decodeRun(b []byte) Run {
 		Compacted:  int64(binary.BigEndian.Uint64(b[56:])),
 		CleanBytes: int64(binary.BigEndian.Uint64(b[64:])),
 		Horizon:    int64(binary.BigEndian.Uint64(b[72:])),
+
+		FirstAppended: int64(binary.BigEndian.Uint64(b[80:])),
+		LastAppended:  int64(binary.BigEndian.Uint64(b[88:])),
 	}
 }
 

@@ -69,11 +69,13 @@ func (w *Writer) Add(e Entry) {
 	r := &w.run
 	if r.Entries == 0 {
 		r.Base, r.MaxTime, r.Compacted = e.Base, e.MaxTime, max(r.Compacted, e.Base)
+		r.FirstAppended = e.Appended
 	}
 	if e.Last() < r.Compacted {
 		r.CleanBytes += int64(e.Length)
 	}
 	r.End = e.Last() + 1
+	r.LastAppended = e.Appended
 	r.MaxTime = max(r.MaxTime, e.MaxTime)
 	r.Bytes += int64(e.Length)
 	r.Entries++

@@ -52,6 +52,7 @@ func appendRetention(dst []byte, r kernel.Retention) []byte {
 	dst = binary.AppendVarint(dst, int64(r.Age))
 	dst = binary.AppendVarint(dst, r.Bytes)
 	dst = binary.AppendVarint(dst, int64(r.Dedup))
+	dst = entry.AppendBool(dst, r.LogAppendTime)
 	c := &r.Compaction
 	if dst = entry.AppendBool(dst, c.Enabled); c.Enabled {
 		dst = binary.BigEndian.AppendUint64(dst, math.Float64bits(c.DirtyRatio))
@@ -64,7 +65,7 @@ func appendRetention(dst []byte, r kernel.Retention) []byte {
 
 func decodeRetention(d *entry.Decoder) kernel.Retention {
 	duration := func() time.Duration { return time.Duration(d.Varint()) }
-	r := kernel.Retention{Delete: d.Bool(), Evictable: d.Bool(), Age: duration(), Bytes: d.Varint(), Dedup: duration()}
+	r := kernel.Retention{Delete: d.Bool(), Evictable: d.Bool(), Age: duration(), Bytes: d.Varint(), Dedup: duration(), LogAppendTime: d.Bool()}
 	if d.Bool() {
 		r.Compaction = kernel.Compaction{
 			Enabled: true, DirtyRatio: math.Float64frombits(d.Uint64()),

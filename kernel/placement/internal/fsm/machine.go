@@ -189,7 +189,6 @@ func (m *Machine) applySection(s *entry.Section) error {
 	case entry.SectionTrim:
 		if p := m.parts[s.Partition]; p != nil && m.reader.Term == m.entry.Term {
 			p.Log.Trim(s.Start)
-			p.Age.trim(s.Start)
 			p.Arrivals.trim(s.Start)
 			m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start()})
 		}
@@ -263,13 +262,10 @@ func CheckBatch(b []byte) error {
 // link puts a batch at the end of a partition.
 func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	if m.body == nil {
-		m.body = m.log.NewBody(m.entry.Index, m.entry.Data)
+		m.body = m.log.NewBody(m.entry.Index, m.time, m.entry.Data)
 	}
 	delta := record.LastOffsetDelta(s.Body)
-	if p.retention.Age > 0 { // before the records become visible
-		p.Age.append(m.time, base, retentionScale(p.retention.Age))
-	}
-	if p.hasTTL() {
+	if p.hasTTL() { // before the records become visible
 		p.Arrivals.append(m.time, base, p.ttl)
 	}
 	if record.Attributes(s.Body)&record.AttrExpiring != 0 {
@@ -278,7 +274,12 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	if p.topic.prioritizing && mayHavePriority(s.Body) {
 		p.Prioritized.Store(base + int64(delta) + 1)
 	}
-	p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
+	// A Kafka producer's batch already has the time that its response reports.
+	if p.retention.LogAppendTime && record.Attributes(s.Body)&record.AttrLogAppendTime == 0 {
+		p.Log.LinkWithAppendTime(base, m.body, s.Off, len(s.Body), delta)
+	} else {
+		p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
+	}
 	count := uint64(record.Count(s.Body))
 	p.topic.Published.Add(count)
 	p.topic.Ends.Add(int64(delta) + 1)

@@ -30,7 +30,6 @@ type Snapshot struct {
 	topics []topicSnapshot
 	parts  []partitionSnapshot // partitions of all topics, in order
 	groups []groupSnapshot
-	ages   []byte // encoded time indexes
 	tail   []byte // encoded data after the topics
 	ids    []dedup.IDSnapshot
 }
@@ -45,7 +44,6 @@ type topicSnapshot struct {
 type partitionSnapshot struct {
 	id        PartitionID
 	index     int32
-	age       int // end of this partition's data in ages
 	retention kernel.Retention
 	ordered   bool
 }
@@ -69,7 +67,6 @@ func (m *Machine) Snapshot() *Snapshot {
 		topics: make([]topicSnapshot, 0, len(m.topics)),
 		parts:  make([]partitionSnapshot, 0, len(m.parts)),
 		groups: make([]groupSnapshot, 0, len(m.groups)),
-		ages:   make([]byte, 0, 4*len(m.parts)),
 	}
 	f.head = binary.AppendVarint(f.head, m.time)
 	f.head = binary.AppendVarint(f.head, int64(m.sequence))
@@ -80,8 +77,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	for _, t := range m.topics { // a single pass, because publishers wait for it
 		f.topics = append(f.topics, topicSnapshot{t.ID, t.revision, len(f.parts), len(f.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
-			f.ages = p.Age.appendTo(f.ages)
-			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, len(f.ages), p.retention, t.Ordered})
+			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, p.retention, t.Ordered})
 			if p.hasTTL() || p.expiring > 0 || p.Prioritized.Load() > 0 {
 				timed = append(timed, p)
 			}
@@ -120,7 +116,7 @@ func (f *Snapshot) AppendTo(b []byte) []byte {
 
 // size estimates the encoded size generously, to avoid regrowing a large slice.
 func (f *Snapshot) size() int {
-	n := len(f.head) + len(f.ages) + len(f.tail) + 32*len(f.topics) + 32*len(f.parts) + 48*len(f.groups)
+	n := len(f.head) + len(f.tail) + 32*len(f.topics) + 32*len(f.parts) + 48*len(f.groups)
 	for i := range f.groups {
 		a := &f.groups[i].share.spec.Address
 		n += len(a.Tenant) + len(a.Group) + len(a.Topic)
@@ -133,14 +129,10 @@ func (f *Snapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
 	b = binary.AppendUvarint(b, t.revision)
 	b = binary.AppendUvarint(b, uint64(t.parts))
 	for i := t.part; i < t.part+t.parts; i++ {
-		p, age := &f.parts[i], 0
-		if i > 0 {
-			age = f.parts[i-1].age
-		}
+		p := &f.parts[i]
 		b = binary.AppendUvarint(b, uint64(p.id))
 		b = binary.AppendUvarint(b, uint64(p.index))
 		b = entry.AppendBool(appendRetention(b, p.retention), p.ordered)
-		b = append(b, f.ages[age:p.age]...)
 	}
 	b = binary.AppendUvarint(b, uint64(t.count))
 	for i := t.group; i < t.group+t.count; i++ {
@@ -245,7 +237,6 @@ func (m *Machine) decodeTopic(d *entry.Decoder) {
 			return
 		}
 		p := m.addPartition(t, id, spec)
-		p.Age.decode(d, retentionMarks)
 		t.Ends.Add(p.Log.End())
 	}
 	if t == nil {

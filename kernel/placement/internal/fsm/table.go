@@ -36,7 +36,6 @@ type Partition struct {
 	Dispatch any // belongs to the Dispatcher
 
 	Replaced atomic.Bool // replaced by a checkpoint; the topic may still exist
-	Age      TimeIndex   // maintained while the retention has an Age
 	Arrivals TimeIndex   // maintained while a group has a message TTL
 	// Prioritized is an offset above all records with a priority. It is maintained while a
 	// group delivers by priority, and raised before those records become visible.

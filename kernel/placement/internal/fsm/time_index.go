@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sort"
 	"sync"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
@@ -36,15 +35,8 @@ type timeScale struct {
 	marks             int   // maximum number of marks
 }
 
-// Maximum number of marks per partition.
-const (
-	retentionMarks = 64
-	ttlMarks       = 1024
-)
-
-func retentionScale(age time.Duration) timeScale {
-	return timeScale{age.Milliseconds(), age.Milliseconds(), retentionMarks}
-}
+// ttlMarks is the maximum number of marks per partition.
+const ttlMarks = 1024
 
 // step is the length of the interval whose records share a mark, in ms.
 func (s timeScale) step() int64 { return s.shortest/int64(s.marks/2) + 1 }

@@ -4,7 +4,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
@@ -19,7 +18,7 @@ func TestTimeIndex(t *testing.T) {
 		"zero TTL":  {timeScale{0, 0, ttlMarks}, 512},
 		"one TTL":   {timeScale{10_000, 10_000, ttlMarks}, 512},
 		"two TTLs":  {timeScale{100, 60_000, ttlMarks}, 32},
-		"retention": {retentionScale(10 * time.Second), 32},
+		"few marks": {timeScale{10_000, 10_000, 64}, 32},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var x TimeIndex

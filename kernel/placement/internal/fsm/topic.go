@@ -129,9 +129,6 @@ func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
 	defer m.table.mu.Unlock()
 	t.revision = revision
 	for _, p := range t.parts {
-		if p.retention.Age == 0 && r.Age > 0 {
-			p.Age.reset(m.time) // append times were not recorded, so ages count from now
-		}
 		p.retention = r
 		m.trackCompaction(p)
 		m.emit(t, Event{Kind: EventRetention, Partition: p, Retention: r})

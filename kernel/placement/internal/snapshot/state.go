@@ -19,7 +19,7 @@ import (
 )
 
 // Version is the format version of a checkpoint's payload.
-const Version = 7
+const Version = 8
 
 // State is a decoded checkpoint payload, without the KV data.
 type State struct {

@@ -1,0 +1,90 @@
+package log
+
+import (
+	"errors"
+	"fmt"
+	"sort"
+
+	"github.com/trivium-mq/trivium/storage/segment"
+)
+
+// AppendBoundary divides a partition by the time at which its records were appended.
+type AppendBoundary struct {
+	// Offset is at least Start. All records below it were appended before the time, and none
+	// from it on.
+	Offset int64
+	// Next is the earliest time, in ms, at which a record from Offset on can have been
+	// appended, of those that the partition has now.
+	Next int64
+}
+
+// AppendBoundary finds the first record that was appended at or after time (ms), or the end
+// of the partition. Record timestamps play no part. It reads index pages only if the boundary
+// is inside a run.
+//
+// With ErrMissing or a *CorruptionError, the boundary is still valid but may be too low.
+// With Options.SoleReplica these are not reported, because a retry would not help.
+func (p *Partition) AppendBoundary(time int64) (AppendBoundary, error) {
+	for try := 1; ; try++ {
+		w := walker{p: p, snapshot: p.snapshot()}
+		b, err := w.appendBoundary(time)
+		b.Offset = max(b.Offset, w.start)
+		if err == nil || errors.Is(err, ErrCorrupt) && p.SoleReplica() {
+			return b, nil
+		}
+		if !stale(err) || try == maxTries {
+			return b, fmt.Errorf("log: partition %d at append time %d: %w", p.id, time, err)
+		}
+	}
+}
+
+func (w *walker) appendBoundary(time int64) (AppendBoundary, error) {
+	b := AppendBoundary{Next: time}
+	if w.dropped {
+		return b, ErrDropped
+	}
+	if i := sort.Search(len(w.head), func(i int) bool { return w.head[i].body.time >= time }); i > 0 {
+		b.Offset = w.head[i-1].last() + 1
+		if i < len(w.head) {
+			b.Next = w.head[i].body.time
+		}
+		return b, nil
+	}
+	w.run = sort.Search(len(w.runs), func(i int) bool { return w.runs[i].LastAppended >= time })
+	if w.run > 0 {
+		b.Offset = w.runs[w.run-1].End
+	}
+	switch {
+	case !w.inHead() && w.runs[w.run].FirstAppended < time:
+		return w.searchRun(b, time)
+	case w.absent: // a missing run may lie at the boundary
+		return b, w.seek(max(b.Offset, w.start))
+	case !w.inHead():
+		b.Next = w.runs[w.run].FirstAppended
+	case len(w.head) > 0:
+		b.Next = w.head[0].body.time
+	}
+	return b, nil
+}
+
+// searchRun raises b to the boundary inside the current run, whose first batch was appended
+// before time. Corrupt pages matter only if they may hold the boundary.
+func (w *walker) searchRun(b AppendBoundary, time int64) (AppendBoundary, error) {
+	page, err := w.searchPages(func(page []byte) bool { return segment.PageAppended(page, 0) < time })
+	if err != nil {
+		return b, err
+	}
+	if err := w.open(page); err != nil {
+		return b, err
+	}
+	i := sort.Search(segment.PageLen(w.buf), func(i int) bool { return segment.PageAppended(w.buf, i) >= time })
+	if err := w.setEntry(max(i-1, 0)); err != nil {
+		return b, err
+	}
+	b.Offset = w.entry.Last() + 1
+	if err := w.next(); err != nil {
+		return b, err
+	}
+	b.Next = w.entry.Appended
+	return b, nil
+}
