@@ -126,5 +126,5 @@ func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(
 		own, err := compile(expanded)
 		return err == nil && own.match(key)
 	}
-	return r.dir.compiled.get(text).match(key)
+	return r.dir.compiled.load(text).match(key)
 }

@@ -12,18 +12,27 @@ import (
 const (
 	// maxPattern is the longest pattern of a permission in bytes.
 	maxPattern = 4096
-	// maxPatterns is how many compiled patterns are kept.
-	maxPatterns = 10_000
+	// cacheBytes limits the memory of the cached patterns of all tenants.
+	cacheBytes = 32 << 20
+	// maxHeld is the size of the largest pattern that a connection keeps outside the cache.
+	maxHeld = 16 << 10
 )
 
 // matcher is a compiled permission. The zero value matches nothing.
 type matcher struct {
 	all bool
 	re  *pattern.Pattern
+
+	// A pattern larger than maxHeld is looked up for each match instead.
+	cache *patterns
+	text  string
 }
 
 // match denies access if the match takes too long.
 func (p matcher) match(s string) bool {
+	if p.cache != nil {
+		p = p.cache.load(p.text)
+	}
 	if p.all || p.re == nil {
 		return p.all
 	}
@@ -36,7 +45,7 @@ func CheckPattern(text string) error {
 	if len(text) > maxPattern {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text[:32]+"...", "a pattern is at most %d bytes long", maxPattern)
 	}
-	if _, err := compile(expand(text, "", "", "", regexp.QuoteMeta)); err != nil {
+	if _, err := pattern.Check(expand(text, "", "", "", regexp.QuoteMeta)); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "invalid regular expression: %v", err)
 	}
 	return nil
@@ -60,23 +69,55 @@ func compile(text string) (matcher, error) {
 
 // patterns caches compiled patterns. It is safe for concurrent use.
 type patterns struct {
-	mu   sync.Mutex
-	kept map[string]matcher
+	mu    sync.Mutex
+	kept  map[string]matcher
+	bytes int
 }
 
-// get returns a compiled pattern. An invalid one matches nothing.
+// get returns a pattern that the caller may keep. An invalid one matches nothing.
 func (c *patterns) get(text string) matcher {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	p, ok := c.kept[text]
-	if !ok {
-		p, _ = compile(text)
-		if c.kept == nil || len(c.kept) >= maxPatterns {
-			c.kept = make(map[string]matcher)
-		}
-		c.kept[text] = p
+	p := c.load(text)
+	if p.size() > maxHeld {
+		return matcher{cache: c, text: text}
 	}
 	return p
+}
+
+// load returns a compiled pattern, and evicts arbitrary others to make room for it.
+func (c *patterns) load(text string) matcher {
+	c.mu.Lock()
+	p, ok := c.kept[text]
+	c.mu.Unlock()
+	if ok {
+		return p
+	}
+	p, _ = compile(text) // without the lock, which all tenants need
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if other, ok := c.kept[text]; ok {
+		return other
+	}
+	c.bytes += p.size()
+	for key, old := range c.kept {
+		if c.bytes <= cacheBytes {
+			break
+		}
+		c.bytes -= old.size()
+		delete(c.kept, key)
+	}
+	if c.kept == nil {
+		c.kept = make(map[string]matcher)
+	}
+	c.kept[text] = p
+	return p
+}
+
+// size estimates the memory of a cached matcher in bytes.
+func (p matcher) size() int {
+	if p.re == nil {
+		return maxPattern
+	}
+	return p.re.Size()
 }
 
 // expand replaces the variables of a topic permission with the expressions that

@@ -5,6 +5,7 @@
 package pattern
 
 import (
+	"errors"
 	"regexp"
 	"sync/atomic"
 	"time"
@@ -24,20 +25,56 @@ func Timeouts() uint64 { return timeouts.Load() }
 type Pattern struct {
 	linear       *regexp.Regexp
 	backtracking *regexp2.Regexp // set if linear is nil
+	size         int
 }
 
-// Compile parses an expression.
+// Compile parses an expression. The error is ErrTooLarge if its Size would exceed MaxSize.
 func Compile(expr string) (*Pattern, error) {
-	if re, err := regexp.Compile(expr); err == nil {
-		return &Pattern{linear: re}, nil
+	p, err := CompileLinear(expr)
+	if err == nil || errors.Is(err, ErrTooLarge) {
+		return p, err
+	}
+	size := backtrackingSize(expr)
+	if size > MaxSize {
+		return nil, ErrTooLarge
 	}
 	re, err := regexp2.Compile(expr, regexp2.RE2)
 	if err != nil {
 		return nil, err
 	}
 	re.MatchTimeout = matchTimeout
-	return &Pattern{backtracking: re}, nil
+	return &Pattern{backtracking: re, size: size}, nil
 }
+
+// CompileLinear is Compile for the RE2 syntax alone.
+func CompileLinear(expr string) (*Pattern, error) {
+	size, err := linearSize(expr)
+	if err != nil {
+		return nil, err
+	}
+	// The empty group keeps package regexp from also building a one-pass program, whose size is
+	// quadratic in that of the expression.
+	re, err := regexp.Compile("()" + expr)
+	if err != nil {
+		return nil, err
+	}
+	return &Pattern{linear: re, size: size}, nil
+}
+
+// Check returns the Size and the error that Compile would, at a lower cost.
+func Check(expr string) (size int, err error) {
+	if size, err := linearSize(expr); err == nil {
+		return size, nil
+	}
+	p, err := Compile(expr)
+	if err != nil {
+		return 0, err
+	}
+	return p.size, nil
+}
+
+// Size returns an estimate of the pattern's memory in bytes.
+func (p *Pattern) Size() int { return p.size }
 
 // Match reports whether the pattern matches anywhere in s. A match that exceeds the time
 // limit or the engine's stack limit is aborted and does not match.

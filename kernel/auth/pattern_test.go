@@ -1,0 +1,25 @@
+package auth
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestLargePatternsStayWithinCache(t *testing.T) {
+	var c patterns
+	var held []matcher
+	for i := range 200 {
+		held = append(held, c.get(fmt.Sprintf("^q%d$|(?:abcdef){1000}", i)))
+	}
+	for i, m := range held {
+		if m.re != nil {
+			t.Fatalf("matcher %d holds a pattern of %d bytes, want at most %d", i, m.size(), maxHeld)
+		}
+		if name := fmt.Sprint("q", i); !m.match(name) || m.match("other") {
+			t.Fatalf("matcher %d: want a match of %s alone", i, name)
+		}
+	}
+	if c.bytes > cacheBytes || len(c.kept) == len(held) {
+		t.Errorf("the cache holds %d patterns of %d bytes, want at most %d bytes", len(c.kept), c.bytes, cacheBytes)
+	}
+}
