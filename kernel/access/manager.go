@@ -62,10 +62,10 @@ func (m *Manager) update(ctx context.Context, fn func(tx *controller.Tx) error) 
 	return err
 }
 
-// commit commits an operation that depends on no state.
-func (m *Manager) commit(ctx context.Context, op catalog.Op) error {
+// commit commits operations that depend on no state.
+func (m *Manager) commit(ctx context.Context, ops ...catalog.Op) error {
 	return m.update(ctx, func(tx *controller.Tx) error {
-		tx.Add(op)
+		tx.Add(ops...)
 		return nil
 	})
 }

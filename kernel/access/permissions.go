@@ -1,11 +1,11 @@
 package access
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -28,12 +28,19 @@ func (m *Manager) Permission(tenant, user string) (kernel.Permission, error) {
 // and applies to open connections immediately. Errors: CodeNotFound (tenant or user),
 // CodeInvalid (pattern).
 func (m *Manager) PutPermission(ctx context.Context, p kernel.Permission) error {
-	for _, text := range []string{p.Configure, p.Write, p.Read} {
-		if err := auth.CheckPattern(text); err != nil {
+	return m.PutPermissions(ctx, []kernel.Permission{p})
+}
+
+// PutPermissions is PutPermission for several permissions in one commit. It puts all of them or none.
+func (m *Manager) PutPermissions(ctx context.Context, list []kernel.Permission) error {
+	ops := make([]catalog.Op, len(list))
+	for i, p := range list {
+		if err := CheckPatterns(p.Configure, p.Write, p.Read); err != nil {
 			return err
 		}
+		ops[i] = catalog.PutPermission{Permission: p}
 	}
-	return m.commit(ctx, catalog.PutPermission{Permission: p})
+	return m.commit(ctx, ops...)
 }
 
 // DropPermission revokes a user's access to a tenant and closes the user's connections
@@ -56,15 +63,20 @@ func (m *Manager) TopicPermissions() []kernel.TopicPermission {
 // which need not exist. Durable and at once, as PutPermission. CodeNotFound
 // (tenant or user), CodeInvalid (pattern), CodeInvalidName (exchange).
 func (m *Manager) PutTopicPermission(ctx context.Context, p kernel.TopicPermission) error {
-	if err := kernel.CheckName("exchange", p.Exchange); err != nil {
-		return err
-	}
-	for _, text := range []string{p.Write, p.Read} {
-		if err := auth.CheckPattern(text); err != nil {
+	return m.PutTopicPermissions(ctx, []kernel.TopicPermission{p})
+}
+
+// PutTopicPermissions is PutTopicPermission for several permissions in one commit. It puts all of
+// them or none.
+func (m *Manager) PutTopicPermissions(ctx context.Context, list []kernel.TopicPermission) error {
+	ops := make([]catalog.Op, len(list))
+	for i, p := range list {
+		if err := cmp.Or(kernel.CheckName("exchange", p.Exchange), CheckPatterns(p.Write, p.Read)); err != nil {
 			return err
 		}
+		ops[i] = catalog.PutTopicPermission{Permission: p}
 	}
-	return m.commit(ctx, catalog.PutTopicPermission{Permission: p})
+	return m.commit(ctx, ops...)
 }
 
 // DropTopicPermission removes a user's topic permission on an exchange, or on all if
@@ -79,10 +91,7 @@ func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchang
 	if len(ops) == 0 {
 		return kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no topic permissions in vhost '%s'", user, tenant)
 	}
-	return m.update(ctx, func(tx *controller.Tx) error {
-		tx.Add(ops...)
-		return nil
-	})
+	return m.commit(ctx, ops...)
 }
 
 // CheckPatterns returns CodeInvalid if a permission pattern is invalid.

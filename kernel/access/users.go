@@ -1,8 +1,12 @@
 package access
 
 import (
+	"cmp"
 	"context"
+	"runtime"
 	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
@@ -23,6 +27,8 @@ type UserSpec struct {
 	PasswordHash  *string
 	HashAlgorithm kernel.HashAlgorithm
 	NoPassword    bool
+	// Quotas replace the user's quotas of the same names.
+	Quotas kernel.Quotas
 }
 
 // Users lists the users by name.
@@ -51,28 +57,49 @@ func PasswordHash(u *kernel.User) string { return auth.FormatHash(u.Password) }
 // Open connections stay. It is durable when it returns. CodeInvalidName,
 // CodeInvalid.
 func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
-	if err := kernel.CheckName("user", spec.Name); err != nil {
-		return err
-	}
-	for _, tag := range spec.Tags {
-		if err := kernel.CheckName("tag", tag); err != nil {
+	return m.PutUsers(ctx, []UserSpec{spec})
+}
+
+// PutUsers is PutUser for several users in one commit. It puts all of them or none.
+func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
+	users := make([]kernel.User, len(specs))
+	keep := make([]bool, len(specs))
+	// Hashing is slow, so it runs outside the transaction and leaves half the CPUs to clients.
+	var hashing errgroup.Group
+	hashing.SetLimit(max(runtime.GOMAXPROCS(0)/2, 1))
+	for i := range specs {
+		hashing.Go(func() (err error) {
+			spec := &specs[i]
+			if err := cmp.Or(spec.Check(), spec.Quotas.Check(kernel.UserQuotas)); err != nil {
+				return err
+			}
+			users[i] = kernel.User{Name: spec.Name, Tags: slices.Clone(spec.Tags)}
+			keep[i], err = spec.secret(&users[i])
 			return err
-		}
+		})
 	}
-	u := kernel.User{Name: spec.Name, Tags: slices.Clone(spec.Tags)}
-	keep, err := spec.secret(&u) // slow, so outside the transaction
-	if err != nil {
+	if err := hashing.Wait(); err != nil {
 		return err
 	}
 	return m.update(ctx, func(tx *controller.Tx) error {
-		u := u
-		if old, ok := tx.State.User(u.Name); ok {
-			u.Quotas = old.Quotas
-			if keep || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
-				u.Password, u.Scram = old.Password, old.Scram
+		added := make(map[string]*kernel.User, len(users)) // tx.State does not show them
+		for i, u := range users {
+			old, ok := added[u.Name]
+			if !ok {
+				old, ok = tx.State.User(u.Name)
 			}
+			if ok {
+				u.Quotas = old.Quotas
+				if keep[i] || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
+					u.Password, u.Scram = old.Password, old.Scram
+				}
+			}
+			if len(specs[i].Quotas) > 0 {
+				u.Quotas = u.Quotas.With(specs[i].Quotas)
+			}
+			added[u.Name] = &u
+			tx.Add(catalog.PutUser{User: u})
 		}
-		tx.Add(catalog.PutUser{User: u})
 		return nil
 	})
 }

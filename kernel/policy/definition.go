@@ -79,7 +79,7 @@ func Check(p *kernel.Policy) error {
 	if len(p.Pattern) > maxPattern {
 		return refuse("the pattern is longer than %d bytes", maxPattern)
 	}
-	if _, err := pattern.Compile(p.Pattern); err != nil {
+	if _, err := pattern.Check(p.Pattern); err != nil {
 		return refuse("invalid pattern: %v", err)
 	}
 	switch p.ApplyTo {

@@ -11,10 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// maxPolicies limits a tenant's policies and operator policies, because each of its queues is
-// matched against all of them.
-const maxPolicies = 1000
-
 // Policies lists the policies and operator policies of all tenants, by tenant
 // and name, policies first.
 func (s *Service) Policies() []kernel.Policy {
@@ -50,29 +46,50 @@ func CheckPolicy(p *kernel.Policy) error { return policy.Check(p) }
 // PutPolicy creates or replaces a policy. On return it is durable and applied by every reachable
 // leader. Errors: CodeInvalid, CodeInvalidName, CodeNotFound (tenant), CodeLimit.
 func (s *Service) PutPolicy(ctx context.Context, p kernel.Policy) error {
-	p.Definition = slices.Clone(p.Definition)
-	policy.Sort(p.Definition)
-	if err := policy.Check(&p); err != nil {
-		return err
+	return s.PutPolicies(ctx, p.Tenant, []kernel.Policy{p})
+}
+
+// PutPolicies is PutPolicy for policies of one tenant. It puts all of them or none.
+func (s *Service) PutPolicies(ctx context.Context, tenant string, policies []kernel.Policy) error {
+	ops := make([]catalog.Op, len(policies))
+	for i, p := range policies {
+		p.Definition = slices.Clone(p.Definition)
+		policy.Sort(p.Definition)
+		if err := policy.Check(&p); err != nil {
+			return err
+		}
+		ops[i] = catalog.PutPolicy{Policy: p}
 	}
-	return s.changePolicies(ctx, p.Tenant, catalog.PutPolicy{Policy: p}, func(state *catalog.State) error {
-		others := 0
-		state.Policies(func(o *kernel.Policy) {
-			if o.Tenant == p.Tenant && (o.Name != p.Name || o.Operator != p.Operator) {
-				others++
+	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
+		totals := policyTotals(state, tenant)
+		for i := range policies {
+			if err := totals.Put(&policies[i]); err != nil {
+				return err
 			}
-		})
-		if others >= maxPolicies {
-			return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "too many policies in the vhost (limit %d)", maxPolicies)
 		}
 		return nil
 	})
 }
 
+// PolicyTotals checks the limits on all policies of one tenant.
+type PolicyTotals = policy.Totals
+
+// PolicyTotals returns the totals of a tenant's current policies. The caller owns the result.
+func (s *Service) PolicyTotals(tenant string) *PolicyTotals {
+	return policyTotals(s.view.State(), tenant)
+}
+
+func policyTotals(state *catalog.State, tenant string) *PolicyTotals {
+	totals := new(PolicyTotals)
+	state.PoliciesOf(tenant, func(p *kernel.Policy) { _ = totals.Put(p) }) // stored policies are within the limits
+	return totals
+}
+
 // DropPolicy deletes a policy or operator policy and updates the objects it matched.
 // Errors: CodeNotFound.
 func (s *Service) DropPolicy(ctx context.Context, tenant string, operator bool, name string) error {
-	return s.changePolicies(ctx, tenant, catalog.DropPolicy{Tenant: tenant, Operator: operator, Name: name}, func(state *catalog.State) error {
+	ops := []catalog.Op{catalog.DropPolicy{Tenant: tenant, Operator: operator, Name: name}}
+	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
 		if _, ok := state.Policy(tenant, operator, name); !ok {
 			return noPolicy(tenant, name)
 		}
@@ -80,13 +97,13 @@ func (s *Service) DropPolicy(ctx context.Context, tenant string, operator bool, 
 	})
 }
 
-// changePolicies commits op if check allows it, and waits for the leaders.
-func (s *Service) changePolicies(ctx context.Context, tenant string, op catalog.Op, check func(*catalog.State) error) error {
+// changePolicies commits ops if check allows them, and waits for the leaders.
+func (s *Service) changePolicies(ctx context.Context, tenant string, ops []catalog.Op, check func(*catalog.State) error) error {
 	err := s.updateTenant(ctx, tenant, func(tx *controller.Tx, t *kernel.Tenant) error {
 		if t == nil {
 			return NoTenant(tenant)
 		}
-		tx.Add(op)
+		tx.Add(ops...)
 		return check(tx.State)
 	})
 	if err == nil {

@@ -195,11 +195,7 @@ func (u *update) publish() {
 
 func (u *update) loadPolicies(t *Tenant, d *draft) {
 	var list []*kernel.Policy
-	u.after.Policies(func(p *kernel.Policy) {
-		if p.Tenant == t.name {
-			list = append(list, p)
-		}
-	})
+	u.after.PoliciesOf(t.name, func(p *kernel.Policy) { list = append(list, p) })
 	set := policy.New(list)
 	t.policies.Store(set)
 	d.table.Exchanges(func(x kernel.Exchange) { d.table = withAlternate(d.table, set, x.Name) })

@@ -43,3 +43,8 @@ func (s *State) Policy(tenant string, operator bool, name string) (*kernel.Polic
 // Policies calls fn for the policies and operator policies of all tenants, by
 // tenant, operator policies first, and name.
 func (s *State) Policies(fn func(*kernel.Policy)) { s.policies.Each(fn) }
+
+// PoliciesOf is Policies for one tenant.
+func (s *State) PoliciesOf(tenant string, fn func(*kernel.Policy)) {
+	each(s.policies, join(tenant, ""), fn)
+}
