@@ -10,11 +10,17 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
+// command returns one of our own commands for the broker at an address.
+func command(t testing.TB, at harness.Addresses, args ...string) *exec.Cmd {
+	cmd := exec.Command(harness.Binary(t), args...)
+	cmd.Env = append(os.Environ(), "TRIVIUM_URL=http://"+at.HTTP)
+	return cmd
+}
+
 // trivium runs one of our own commands and returns its output and exit code.
 func trivium(t *testing.T, args ...string) (string, int) {
 	t.Helper()
-	cmd := exec.Command(harness.Binary(t), args...)
-	cmd.Env = append(os.Environ(), "TRIVIUM_URL=http://"+shared.HTTP)
+	cmd := command(t, shared, args...)
 	out, err := cmd.CombinedOutput()
 	if _, ended := err.(*exec.ExitError); err != nil && !ended {
 		t.Fatal(err)

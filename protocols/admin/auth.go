@@ -127,7 +127,7 @@ func (c *call) requireRole(l role) error {
 
 // checkVHost checks that the user has access to vhost. Monitoring users may read from any.
 func (c *call) checkVHost(vhost string) error {
-	reads := c.r.Method == http.MethodGet || c.r.Method == http.MethodHead
+	reads := c.isRead()
 	if !c.s.topology.HasTenant(vhost) {
 		if reads {
 			return errNotFound

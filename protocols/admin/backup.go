@@ -1,8 +1,6 @@
 package admin
 
 import (
-	"encoding/json"
-	"io"
 	"net/http"
 	"time"
 
@@ -31,12 +29,11 @@ type backupInfo struct {
 // If the client disconnects, the backup is canceled.
 func backup(c *call) error {
 	w, r := c.w, c.r
-	raw, err := io.ReadAll(http.MaxBytesReader(w, r.Body, smallBody))
-	if err != nil {
-		return bodyError(err, smallBody)
-	}
 	var request backupBody
-	if err := json.Unmarshal(raw, &request); err != nil || request.Directory == "" {
+	if err := c.read(&request); err != nil {
+		return err
+	}
+	if request.Directory == "" {
 		return badRequest(`expected a body of the form {"directory": "...", "rate": ...}`)
 	}
 	auditOf(r).add(fields{"directory": request.Directory})

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/url"
@@ -26,11 +27,13 @@ const (
 
 // payloadInfo is a possibly truncated payload.
 type payloadInfo struct {
-	Bytes     int    `json:"payload_bytes"` // before truncation
-	Payload   string `json:"payload"`
+	Bytes     int    `json:"payload_bytes"`    // before truncation
+	Payload   string `json:"-"`                // see writeMessages
 	Encoding  string `json:"payload_encoding"` // "string", or "base64" if it is not UTF-8
 	Truncated bool   `json:"truncated"`
 }
+
+func (p payloadInfo) payloadText() string { return p.Payload }
 
 // describePayload copies up to limit bytes of a payload.
 func describePayload(payload []byte, limit int) payloadInfo {
@@ -50,20 +53,22 @@ func describePayload(payload []byte, limit int) payloadInfo {
 
 // browsedMessage is a message that was read without consuming it.
 type browsedMessage struct {
-	Partition  int32          `json:"partition"`
-	Offset     int64          `json:"offset"`
-	Timestamp  int64          `json:"timestamp"` // Unix milliseconds
-	Protocol   string         `json:"protocol"`  // of the publisher; HTTP publishes count as AMQP
-	Exchange   string         `json:"exchange"`
-	RoutingKey string         `json:"routing_key"`
-	Key        string         `json:"key"` // Kafka record key; invalid UTF-8 is replaced
-	Properties map[string]any `json:"properties"`
+	Partition  int32           `json:"partition"`
+	Offset     int64           `json:"offset"`
+	Timestamp  int64           `json:"timestamp"` // Unix milliseconds
+	Protocol   string          `json:"protocol"`  // of the publisher; HTTP publishes count as AMQP
+	Exchange   string          `json:"exchange"`
+	RoutingKey string          `json:"routing_key"`
+	Key        string          `json:"key"` // Kafka record key, up to 64 KiB; invalid UTF-8 is replaced
+	Properties json.RawMessage `json:"properties"`
 	// Settled reports whether the queue has acknowledged, rejected, expired or purged the
 	// message. It is absent for a topic that is not a queue.
 	Settled *bool `json:"settled,omitempty"`
 	payloadInfo
+}
 
-	size int // counted against maxBrowseBytes
+func (m browsedMessage) memory() int {
+	return messageBytes + len(m.RoutingKey) + len(m.Key) + len(m.Properties) + len(m.Payload)
 }
 
 // browseLimits are the count and truncate parameters.
@@ -140,6 +145,9 @@ func browseMessages(c *call) error {
 		if err != nil {
 			return err
 		}
+		if err := c.reserve(messagesMemory); err != nil {
+			return err
+		}
 		messages, next := []browsedMessage{}, map[int32]int64{}
 		partitions := slices.Sorted(maps.Keys(positions))
 		for _, p := range partitions {
@@ -162,7 +170,8 @@ func browseMessages(c *call) error {
 		for i, p := range partitions {
 			cursor[i] = fmt.Sprintf("%d:%d", p, next[p])
 		}
-		return c.writeJSON(map[string]any{"messages": messages, "cursor": strings.Join(cursor, ",")})
+		// The copy frees the messages that were trimmed.
+		return writeMessages(c, slices.Clone(messages), fields{"cursor": strings.Join(cursor, ",")})
 	})
 }
 
@@ -174,11 +183,12 @@ func (c *call) readPartition(b *status.Browser, topic string, partition int32, f
 			return false
 		}
 		m := browsedMessage{
-			Partition: partition, Offset: v.Offset, Timestamp: v.Timestamp, Protocol: publisherProtocol(v), Key: string(v.Key),
-			payloadInfo: describePayload(v.Value, limits.truncate), size: v.Size - max(len(v.Value)-limits.truncate, 0),
+			Partition: partition, Offset: v.Offset, Timestamp: v.Timestamp, Protocol: publisherProtocol(v),
+			Key: string(v.Key[:min(len(v.Key), defaultTruncate)]), payloadInfo: describePayload(v.Value, limits.truncate),
 		}
-		m.Exchange, m.RoutingKey, m.Properties = c.s.cfg.Mapper.Message(v, topic)
-		list, bytes = append(list, m), bytes+m.size
+		m.Exchange, m.RoutingKey, m.Properties = c.s.describeRecord(v, topic)
+		list = append(list, m)
+		bytes += m.memory()
 		return true
 	})
 	if err != nil || len(list) == 0 {
@@ -223,7 +233,7 @@ func mergeByTime(a, b []browsedMessage) []browsedMessage {
 func keepOldest(list []browsedMessage, count int) (kept, excess []browsedMessage) {
 	n := 0
 	for bytes := 0; n < min(len(list), count) && bytes < maxBrowseBytes; n++ {
-		bytes += list[n].size
+		bytes += list[n].memory()
 	}
 	return list[:n], list[n:]
 }

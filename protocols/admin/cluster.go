@@ -1,10 +1,7 @@
 package admin
 
 import (
-	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -49,11 +46,10 @@ func clusterMove(c *call) error {
 	var body struct {
 		Node string `json:"node"`
 	}
-	raw, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, smallBody))
-	if err != nil {
-		return bodyError(err, smallBody)
+	if err := c.read(&body); err != nil {
+		return err
 	}
-	if err := json.Unmarshal(raw, &body); err != nil || body.Node == "" {
+	if body.Node == "" {
 		return badRequest(`expected a body of the form {"node": "..."}`)
 	}
 	auditOf(c.r).add(fields{"to": body.Node})
@@ -132,8 +128,7 @@ func clusterStatus(c *call) error {
 		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit,
 			Voters: nonNil(g.Voters), Learners: nonNil(g.Learners), Replicas: nonNil(g.Replicas), Pinned: g.Pinned, Ready: g.Ready})
 	}
-	writeJSON(c.w, http.StatusOK, out)
-	return nil
+	return c.writeJSON(out)
 }
 
 // checksumInfo holds the checksums of a partition, in hexadecimal. An empty topic stands
@@ -165,6 +160,5 @@ func clusterChecksums(c *call) error {
 			Records: fmt.Sprintf("%016x", s.Records), Windows: fmt.Sprintf("%016x", s.Windows),
 		})
 	}
-	writeJSON(c.w, http.StatusOK, map[string]any{"checksums": out})
-	return nil
+	return c.writeJSON(map[string]any{"checksums": out})
 }

@@ -44,8 +44,9 @@ type objectKey struct{ vhost, name string }
 type importPlan struct {
 	progress importProgress
 
-	s        *Server
-	problems []Problem
+	s            *Server
+	problems     []Problem
+	problemBytes int // if it exceeds maxProblemBytes, problems is incomplete
 
 	users            []access.UserSpec
 	vhosts           []kernel.Tenant
@@ -57,7 +58,6 @@ type importPlan struct {
 	exchanges        []inVHost[kernel.Exchange]
 	bindings         []inVHost[kernel.Binding]
 	routes           []inVHost[kernel.TopicRoute]
-	userLimits       map[string]kernel.Quotas
 	vhostLimits      map[string]kernel.Quotas
 
 	// Indexes of the planned objects.
@@ -67,12 +67,13 @@ type importPlan struct {
 	queueNames    map[objectKey]bool
 	newQueues     map[string]int64 // by virtual host
 	exchangeTypes map[objectKey]kernel.ExchangeType
+	policyTotals  map[string]*topology.PolicyTotals // by virtual host
 }
 
 // plan validates definitions without changing anything.
 func (s *Server) plan(d *definitions) *importPlan {
 	p := &importPlan{
-		s: s, problems: []Problem{}, userLimits: map[string]kernel.Quotas{}, vhostLimits: map[string]kernel.Quotas{},
+		s: s, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
 		userNames: map[string]bool{}, defaultTypes: map[string]kernel.QueueType{}, destinations: map[objectKey]bool{},
 		queueNames: map[objectKey]bool{}, newQueues: map[string]int64{}, exchangeTypes: map[objectKey]kernel.ExchangeType{},
 	}
@@ -94,9 +95,11 @@ func (s *Server) plan(d *definitions) *importPlan {
 	for _, v := range d.Parameters {
 		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}
-	portable := slices.DeleteFunc(d.Policies, func(v policyImport) bool {
-		return slices.ContainsFunc(d.OwnPolicies, func(own policyImport) bool { return own.VHost == v.VHost && own.Name == v.Name })
-	})
+	own := map[objectKey]bool{}
+	for _, v := range d.OwnPolicies {
+		own[objectKey{v.VHost, v.Name}] = true
+	}
+	portable := slices.DeleteFunc(d.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
 	for _, v := range slices.Concat(portable, d.OwnPolicies) {
 		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.policyBody))
 	}
@@ -124,16 +127,25 @@ var errUnsupported = errors.New("not supported")
 // import ignores them.
 var identityParameters = []string{"cluster_name", "internal_cluster_id", "cluster_tags", "imported_definition_hash_value"}
 
+const (
+	// maxProblemBytes limits the text of all problems. A file with more is refused.
+	maxProblemBytes = 16 << 20
+	// maxProblemField limits the bytes of each field of a problem.
+	maxProblemField = 1 << 10
+)
+
 // check records err as a problem, unless it is nil.
 func (p *importPlan) check(kind, vhost, name string, err error) {
-	if err == nil {
+	if err == nil || p.problemBytes > maxProblemBytes {
 		return
 	}
 	reason := err.Error()
 	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Detail != "" && (e.Name == name || e.Name == "") {
 		reason = e.Detail
 	}
-	p.problems = append(p.problems, Problem{kind, vhost, name, reason})
+	problem := Problem{clip(kind, maxProblemField), clip(vhost, maxProblemField), clip(name, maxProblemField), clip(reason, maxProblemField)}
+	p.problems = append(p.problems, problem)
+	p.problemBytes += valueBytes + len(problem.Kind) + len(problem.VHost) + len(problem.Name) + len(problem.Reason)
 }
 
 func (p *importPlan) addUser(u *userImport) error {
@@ -147,10 +159,9 @@ func (p *importPlan) addUser(u *userImport) error {
 	if err != nil {
 		return err
 	}
-	p.users, p.userNames[u.Name] = append(p.users, spec), true
-	if len(u.Limits) > 0 {
-		p.userLimits[u.Name] = kernel.Quotas(u.Limits)
-	}
+	spec.Quotas = kernel.Quotas(u.Limits)
+	p.users = append(p.users, spec)
+	p.userNames[u.Name] = true
 	return nil
 }
 
@@ -266,6 +277,12 @@ func (p *importPlan) addPolicy(vhost string, operator bool, name string, body po
 	policy, err := p.s.policy(vhost, operator, name, &body)
 	if err != nil {
 		return errors.New(strings.Join(strings.Fields(err.Error()), " "))
+	}
+	if p.policyTotals[vhost] == nil {
+		p.policyTotals[vhost] = p.s.topology.PolicyTotals(vhost)
+	}
+	if err := p.policyTotals[vhost].Put(&policy); err != nil {
+		return err
 	}
 	p.policies = append(p.policies, policy)
 	return nil

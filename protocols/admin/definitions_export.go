@@ -21,8 +21,14 @@ type exporter struct {
 	err error
 }
 
+// exportMemory is reserved for an export, which holds the objects of one section at a time.
+const exportMemory = 32 << 20
+
 // exportDefinitions is GET /api/definitions.
 func exportDefinitions(c *call) error {
+	if err := c.reserve(exportMemory); err != nil {
+		return err
+	}
 	e := c.exporter()
 	e.versions()
 	e.array("users", func(add func(any)) {
@@ -63,6 +69,9 @@ func exportDefinitions(c *call) error {
 func exportVHost(c *call) error {
 	t, err := c.s.topology.Tenant(c.args[0])
 	if err != nil {
+		return err
+	}
+	if err := c.reserve(exportMemory); err != nil {
 		return err
 	}
 	e := c.exporter()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -23,19 +24,28 @@ type importReport struct {
 	Problems []Problem      `json:"problems"`
 }
 
+// progressTimeout is how long a client that does not read interim responses delays an import.
+const progressTimeout = 5 * time.Second
+
 // importDefinitions is POST /api/definitions[/{vhost}]. If the file has problems it
 // changes nothing, unless the query has skip_unsupported=true. With dry_run=true it only
 // reports them.
 func importDefinitions(c *call) error {
-	raw, release, err := c.readLargeBody()
+	// A file may need more than the user's share of the memory budget, so imports take turns.
+	maxValues := c.s.memory.size / 2 * 3
+	raw, err := c.readBody(definitionsBody, maxValues)
 	if err != nil {
 		return err
 	}
-	defer release()
-	_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(importTimeout)) // fails only on a closed connection
+	select {
+	case c.s.importing <- struct{}{}:
+		defer func() { <-c.s.importing }()
+	case <-time.After(memoryTimeout):
+		return &apiError{http.StatusServiceUnavailable, "unavailable", "another import of definitions is in progress"}
+	}
 	var d definitions
 	if raw, err = uploadedFile(c.r.Header.Get("Content-Type"), raw); err == nil {
-		err = decode(raw, &d)
+		err = c.decode(raw, maxValues, &d)
 	}
 	if err != nil {
 		return err
@@ -59,6 +69,9 @@ func importDefinitions(c *call) error {
 		"vhosts": len(d.VHosts), "queues": len(d.Queues), "exchanges": len(d.Exchanges), "bindings": len(d.Bindings),
 		"dry_run": bool(dryRun), "problems": len(p.problems),
 	})
+	if p.problemBytes > maxProblemBytes {
+		return badRequest("too many problems to list: " + p.refusal().Error())
+	}
 	if dryRun {
 		return c.writeJSON(p.report())
 	}
@@ -66,11 +79,21 @@ func importDefinitions(c *call) error {
 		writeJSON(c.w, http.StatusBadRequest, fields{"error": "bad_request", "reason": p.refusal().Error(), "problems": p.problems})
 		return nil
 	}
-	p.progress.report = progressReporter(c.w, c.r)
+	// Neither a timeout nor a disconnect may leave the file half applied. The deadlines fail only
+	// on a closed connection.
+	control := http.NewResponseController(c.w)
+	_ = control.SetReadDeadline(time.Time{})
+	report := progressReporter(c.w, c.r)
+	p.progress.report = func(done, total int64) {
+		_ = control.SetWriteDeadline(time.Now().Add(progressTimeout))
+		report(done, total)
+	}
 	for _, n := range p.report().Objects {
 		p.progress.total += int64(n)
 	}
-	if err := p.apply(c.r.Context(), auditOf(c.r), c.connectAsOperator); err != nil {
+	err = p.apply(context.WithoutCancel(c.r.Context()), auditOf(c.r), c.connectAsOperator)
+	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if err != nil {
 		return err
 	}
 	if skip {
@@ -92,7 +115,7 @@ func (s *Server) LoadDefinitions(ctx context.Context, b *broker.Broker, file []b
 		return nil, fmt.Errorf("%w: %w", ErrDefinitions, err)
 	}
 	p := s.plan(&d)
-	if len(p.problems) > 0 && !skipUnsupported {
+	if len(p.problems) > 0 && !skipUnsupported || p.problemBytes > maxProblemBytes {
 		return nil, fmt.Errorf("%w: %w", ErrDefinitions, p.refusal())
 	}
 	audit := &auditEntry{log: &s.cfg.Log, actor: access.Actor{Protocol: "config"}}
@@ -138,12 +161,8 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 	if err := p.applyAccess(ctx, audit); err != nil {
 		return err
 	}
-	for _, policy := range p.policies {
-		if err := p.s.topology.PutPolicy(ctx, policy); err != nil {
-			return withObject("policy", policy.Name, err)
-		}
-		audit.write("policy.set", p.s.policyFields(&policy))
-		p.progress.step()
+	if err := p.applyPolicies(ctx, audit); err != nil {
+		return err
 	}
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
@@ -165,44 +184,90 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 
 func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 	node := p.s.broker
-	for _, u := range p.users {
-		err := node.PutUser(ctx, u)
-		if limits := p.userLimits[u.Name]; err == nil && limits != nil {
-			err = node.SetUserQuotas(ctx, u.Name, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) })
-		}
-		if err != nil {
-			return withObject("user", u.Name, err)
-		}
-		audit.write("user.set", userFields(&u))
+	err := putAll(ctx, p.users, node.PutUsers, func(u *access.UserSpec) {
+		audit.write("user.set", userFields(u))
 		p.progress.step()
+	})
+	if err != nil {
+		return err
 	}
 	for _, t := range p.vhosts {
-		if err := p.s.topology.PutTenant(ctx, t); err != nil {
+		if err := retry(ctx, func() error { return p.s.topology.PutTenant(ctx, t) }); err != nil {
 			return withObject("vhost", t.Name, err)
 		}
 		p.progress.step()
 	}
-	for _, v := range p.topicPermissions { // before the permissions that they restrict
-		if err := node.PutTopicPermission(ctx, v); err != nil {
-			return withObject("topic permission", v.User, err)
-		}
-		audit.write("topic_permission.set", topicPermissionFields(&v))
+	// Topic permissions precede the permissions that they restrict.
+	err = putAll(ctx, p.topicPermissions, node.PutTopicPermissions, func(v *kernel.TopicPermission) {
+		audit.write("topic_permission.set", topicPermissionFields(v))
 		p.progress.step()
+	})
+	if err != nil {
+		return err
 	}
-	for _, v := range p.permissions {
-		if err := node.PutPermission(ctx, v); err != nil {
-			return withObject("permission", v.User, err)
-		}
-		audit.write("permission.set", permissionFields(&v))
+	return putAll(ctx, p.permissions, node.PutPermissions, func(v *kernel.Permission) {
+		audit.write("permission.set", permissionFields(v))
 		p.progress.step()
+	})
+}
+
+func (p *importPlan) applyPolicies(ctx context.Context, audit *auditEntry) error {
+	byVHost := map[string][]kernel.Policy{}
+	for _, policy := range p.policies {
+		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
+	}
+	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
+		put := func(ctx context.Context, list []kernel.Policy) error {
+			return p.s.topology.PutPolicies(ctx, vhost, list)
+		}
+		err := putAll(ctx, byVHost[vhost], put, func(policy *kernel.Policy) {
+			audit.write("policy.set", p.s.policyFields(policy))
+			p.progress.step()
+		})
+		if err != nil {
+			return withObject("vhost", vhost, err)
+		}
 	}
 	return nil
+}
+
+const (
+	// importBatch is how many users, permissions or policies share a commit.
+	importBatch = 1000
+	// importAttempts is how often an import tries a change that times out.
+	importAttempts = 5
+)
+
+// putAll commits objects in batches, and calls done for each object that is committed.
+func putAll[T any](ctx context.Context, objects []T, put func(context.Context, []T) error, done func(*T)) error {
+	for batch := range slices.Chunk(objects, importBatch) {
+		if err := retry(ctx, func() error { return put(ctx, batch) }); err != nil {
+			return err
+		}
+		for i := range batch {
+			done(&batch[i])
+		}
+	}
+	return nil
+}
+
+// retry repeats an idempotent change while the cluster is unavailable or its outcome is unknown.
+func retry(ctx context.Context, change func() error) error {
+	for attempt := 1; ; attempt++ {
+		err := change()
+		if err == nil || attempt == importAttempts || ctx.Err() != nil {
+			return err
+		}
+		if code := kernel.CodeOf(err); code != kernel.CodeUnavailable && code != kernel.CodeUnknown {
+			return err
+		}
+	}
 }
 
 func (p *importPlan) applyTopology(ctx context.Context, audit *auditEntry, connect func(vhost string) (*broker.Conn, error)) error {
 	conns := importConns{progress: &p.progress, connect: connect, open: map[string]*broker.Conn{}}
 	defer conns.close()
-	err := declareAll(&conns, p.topics, func(c *broker.Conn, t topology.TopicSpec) error {
+	err := declareAll(ctx, &conns, p.topics, func(c *broker.Conn, t topology.TopicSpec) error {
 		_, err := c.CreateTopic(ctx, t)
 		return withObject("topic", t.Name, err)
 	})
@@ -210,24 +275,24 @@ func (p *importPlan) applyTopology(ctx context.Context, audit *auditEntry, conne
 	for _, shares := range []bool{false, true} {
 		if err == nil {
 			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
-			err = declareAll(&conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
+			err = declareAll(ctx, &conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
 				_, err := c.DeclareQueue(ctx, q)
 				return withObject("queue", q.Name, err)
 			})
 		}
 	}
 	if err == nil {
-		err = declareAll(&conns, p.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
+		err = declareAll(ctx, &conns, p.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
 			return withObject("exchange", x.Name, c.DeclareExchange(ctx, x))
 		})
 	}
 	if err == nil {
-		err = declareAll(&conns, p.bindings, func(c *broker.Conn, b kernel.Binding) error {
+		err = declareAll(ctx, &conns, p.bindings, func(c *broker.Conn, b kernel.Binding) error {
 			return withObject("binding", b.Queue, c.Bind(ctx, b))
 		})
 	}
 	if err == nil {
-		err = declareAll(&conns, p.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
+		err = declareAll(ctx, &conns, p.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
 			_, err := c.PutRoute(r, false)
 			if err == nil {
 				audit.write("route.set", routeFields(&r))
@@ -267,7 +332,7 @@ func (c *importConns) close() {
 const importConcurrency = 64
 
 // declareAll calls declare for each object and stops at the first error.
-func declareAll[T any](conns *importConns, objects []inVHost[T], declare func(*broker.Conn, T) error) error {
+func declareAll[T any](ctx context.Context, conns *importConns, objects []inVHost[T], declare func(*broker.Conn, T) error) error {
 	g, failed := errgroup.WithContext(context.Background())
 	g.SetLimit(importConcurrency)
 	for _, o := range objects {
@@ -282,7 +347,7 @@ func declareAll[T any](conns *importConns, objects []inVHost[T], declare func(*b
 			}
 			conns.open[o.vhost] = conn
 		}
-		g.Go(func() error { return declare(conn, o.object) })
+		g.Go(func() error { return retry(ctx, func() error { return declare(conn, o.object) }) })
 		conns.progress.step()
 	}
 	return g.Wait()

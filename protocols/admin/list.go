@@ -5,15 +5,17 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/trivium-mq/trivium/kernel/pattern"
 )
 
 // Pagination limits. The page sizes are RabbitMQ's.
@@ -50,6 +52,9 @@ func (l *listing[T]) respond(c *call) error {
 	if err != nil {
 		return err
 	}
+	if err := c.chargeResponse(l.memory()); err != nil {
+		return err
+	}
 	p.total = len(l.rows)
 	if err := l.filter(q); err != nil {
 		return err
@@ -60,12 +65,20 @@ func (l *listing[T]) respond(c *call) error {
 		return err
 	}
 	if p.requested {
-		l.rows = l.rows[(p.number-1)*p.size : min(p.number*p.size, p.filtered)]
+		l.rows = slices.Clone(l.rows[(p.number-1)*p.size : min(p.number*p.size, p.filtered)])
 	}
 	if l.load != nil {
 		l.load(l.rows, "")
 	}
 	return l.send(c.w, q, p)
+}
+
+// rowBytes estimates what a row refers to, such as its statistics, and its sort key.
+const rowBytes = 256
+
+// memory estimates the bytes that the rows hold.
+func (l *listing[T]) memory() int64 {
+	return int64(cap(l.rows))*int64(reflect.TypeFor[T]().Size()) + int64(len(l.rows))*rowBytes
 }
 
 // page describes the requested page.
@@ -119,11 +132,17 @@ func (l *listing[T]) filter(q url.Values) error {
 		if len(want) > maxPattern {
 			return badRequest(fmt.Sprintf("name exceeds the limit of %d bytes for a regular expression", maxPattern))
 		}
-		re, err := regexp.Compile("(?i)" + want)
+		re, err := pattern.CompileLinear("(?i)" + want)
+		if errors.Is(err, pattern.ErrTooLarge) {
+			return badRequest("name: " + err.Error())
+		}
 		if err != nil {
 			return badRequest("name is not a valid regular expression")
 		}
-		matches = re.MatchString
+		matches = func(name string) bool {
+			matched, _ := re.Match(name)
+			return matched
+		}
 	}
 	l.rows = slices.DeleteFunc(l.rows, func(r T) bool { return !matches(l.name(&r)) })
 	return nil
@@ -340,7 +359,5 @@ func writeObject(c *call, row any) error {
 	if err != nil {
 		return err
 	}
-	setJSONHeaders(c.w)
-	_, _ = c.w.Write(b) // the client has disconnected
-	return nil
+	return c.writeEncoded(b)
 }

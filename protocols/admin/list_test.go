@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -28,7 +29,7 @@ var fruits = []fruit{
 func listFruits(t *testing.T, query string) (int, string) {
 	t.Helper()
 	w := httptest.NewRecorder()
-	c := &call{s: &Server{}, w: w, r: httptest.NewRequest("GET", "/api/fruits?"+query, nil)}
+	c := &call{s: &Server{memory: newMemoryBudget(0)}, largest: new(atomic.Int64), w: w, r: httptest.NewRequest("GET", "/api/fruits?"+query, nil)}
 	err := list(c, slices.Clone(fruits), func(f *fruit) string { return f.Name }, func(f *fruit) any { return f })
 	if err != nil {
 		c.writeError(err)

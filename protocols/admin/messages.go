@@ -2,6 +2,7 @@ package admin
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"time"
 	"unicode/utf8"
@@ -59,12 +60,22 @@ func requireKeys(keys ...any) error {
 // publish is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
 // stored, and the response has "routed": false.
 func publish(c *call) error {
-	var b publishBody
-	release, err := c.readLarge(&b)
+	conn, err := c.connect(c.args[0])
 	if err != nil {
 		return err
 	}
-	defer release()
+	defer conn.Close()
+	if err := conn.Allow(kernel.Write, topology.KindExchange, pathExchange(c.args[1])); err != nil {
+		return err
+	}
+	raw, err := c.readBody(publishLimit, maxDecoded)
+	if err != nil {
+		return err
+	}
+	var b publishBody
+	if err := c.decode(raw, maxDecoded, &b); err != nil {
+		return err
+	}
 	err = requireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
 	if err != nil {
 		return err
@@ -82,24 +93,19 @@ func publish(c *call) error {
 		return err
 	}
 	opt.Mandatory = true
-	routed := false
-	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		out := make(publishResult, 1)
-		p := conn.Publisher(out)
-		defer p.Close()
-		matched, err := p.ToExchange(x.Name, *b.Key, r, opt, 0)
-		if err != nil || matched == 0 {
-			return err
-		}
-		routed = true
-		return out.wait(c)
-	})
+	out := make(publishResult, 1)
+	p := conn.Publisher(out)
+	defer p.Close()
+	matched, err := p.ToExchange(x.Name, *b.Key, r, opt, 0)
+	if err == nil && matched > 0 {
+		err = out.wait(c)
+	}
 	if err != nil {
 		return err
 	}
 	return c.writeJSON(struct {
 		Routed bool `json:"routed"`
-	}{routed})
+	}{matched > 0})
 }
 
 // publishResult receives the result of one publish.
@@ -134,7 +140,7 @@ var ackModes = map[string]struct {
 
 const (
 	// maxGet limits the messages per request. maxGetBytes is a soft limit on their
-	// payload; further messages stay in the queue.
+	// size; further messages stay in the queue.
 	maxGet      = 10_000
 	maxGetBytes = 16 << 20
 )
@@ -149,18 +155,22 @@ type getBody struct {
 
 // message is a message fetched from a queue.
 type message struct {
-	Bytes       int            `json:"payload_bytes"`
-	Redelivered bool           `json:"redelivered"`
-	Exchange    string         `json:"exchange"`
-	Key         string         `json:"routing_key"`
-	Count       int64          `json:"message_count"`
-	Properties  map[string]any `json:"properties"`
-	Payload     string         `json:"payload"`
-	Encoding    string         `json:"payload_encoding"`
+	Bytes       int             `json:"payload_bytes"`
+	Redelivered bool            `json:"redelivered"`
+	Exchange    string          `json:"exchange"`
+	Key         string          `json:"routing_key"`
+	Count       int64           `json:"message_count"`
+	Properties  json.RawMessage `json:"properties"`
+	Payload     string          `json:"-"` // see writeMessages
+	Encoding    string          `json:"payload_encoding"`
 
 	partition int32
 	offset    int64
 }
+
+func (m message) payloadText() string { return m.Payload }
+
+func (m message) memory() int { return messageBytes + len(m.Key) + len(m.Properties) + len(m.Payload) }
 
 // getMessages is POST /api/queues/{vhost}/{name}/get.
 func getMessages(c *call) error {
@@ -190,6 +200,9 @@ func getMessages(c *call) error {
 	if view.QueueType(q.Topic, q.Spec) == kernel.Stream {
 		return badRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", c.args[1], c.args[0]))
 	}
+	if err := c.reserve(messagesMemory); err != nil {
+		return err
+	}
 	list := []message{}
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		m, err := conn.Join(c.r.Context(), q.Address, kernel.ConsumerOptions{Pull: true}, nil)
@@ -206,7 +219,7 @@ func getMessages(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(list)
+	return writeMessages(c, list, nil)
 }
 
 // acquireMessages acquires messages one at a time, so that messages beyond the size limit
@@ -218,7 +231,7 @@ func (c *call) acquireMessages(m *topology.Consumer, b *getBody, topic string) (
 		err := m.Acquire(1, func(batch []kernel.Delivery, ready int64) {
 			for i := range batch {
 				msg := c.s.message(&batch[i], ready, b, topic)
-				bytes += len(msg.Payload)
+				bytes += msg.memory()
 				list = append(list, msg)
 			}
 		})
@@ -238,7 +251,7 @@ func (s *Server) message(d *kernel.Delivery, ready int64, b *getBody, topic stri
 	msg := message{
 		Bytes: len(payload), Redelivered: d.Redelivered, Count: ready, Encoding: "string", partition: d.Partition, offset: d.Offset,
 	}
-	msg.Exchange, msg.Key, msg.Properties = s.cfg.Mapper.Message(d.Record, topic)
+	msg.Exchange, msg.Key, msg.Properties = s.describeRecord(d.Record, topic)
 	if b.Truncate != nil {
 		payload = payload[:min(len(payload), int(*b.Truncate))]
 	}

@@ -58,8 +58,14 @@ func perObjectMetrics(c *call) error {
 	if err := c.authorize(roleManagement); err != nil {
 		return err
 	}
+	if err := c.admit(); err != nil {
+		return err
+	}
 	page := &metricsPage{lines: map[*objectMetric][]byte{}}
 	if err := page.fill(c); err != nil {
+		return err
+	}
+	if err := c.chargeResponse(page.memory()); err != nil {
 		return err
 	}
 	w, r := c.w, c.r
@@ -107,6 +113,14 @@ func (p *metricsPage) add(m *objectMetric, value float64, labels string) {
 	}
 	b = append(append(b, m.name...), labels...)
 	p.lines[m] = append(strconv.AppendFloat(b, value, 'f', -1, 64), '\n')
+}
+
+// memory returns the bytes that the page holds.
+func (p *metricsPage) memory() (n int64) {
+	for _, lines := range p.lines {
+		n += int64(cap(lines))
+	}
+	return n
 }
 
 func (p *metricsPage) write(w io.Writer) {

@@ -209,12 +209,17 @@ type retainedInfo struct {
 	payloadInfo
 }
 
+func (m retainedInfo) memory() int { return messageBytes + len(m.Topic) + len(m.Payload) }
+
 // listRetained is GET /api/mqtt/retained/{vhost}. There may be millions of retained
 // messages, so it pages by topic name: after is the last topic of the previous page.
 func listRetained(c *call) error {
 	q := c.r.URL.Query()
 	limits, err := parseBrowseLimits(q)
 	if err != nil {
+		return err
+	}
+	if err := c.reserve(messagesMemory); err != nil {
 		return err
 	}
 	messages, bytes, more := []retainedInfo{}, 0, false
@@ -233,14 +238,15 @@ func listRetained(c *call) error {
 					m.ExpiresAt = n
 				}
 			}
-			messages, bytes = append(messages, m), bytes+len(m.Payload)
+			messages = append(messages, m)
+			bytes += m.memory()
 			return true
 		})
 	})
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(map[string]any{"messages": messages, "more": more})
+	return writeMessages(c, messages, fields{"more": more})
 }
 
 // deleteRetained is DELETE /api/mqtt/retained/{vhost}/{topic}. As in MQTT, it publishes

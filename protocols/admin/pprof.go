@@ -10,10 +10,16 @@ import (
 // pprofPath is the prefix of the Go runtime's profiles.
 const pprofPath = "/debug/pprof/"
 
+// profileMemory is reserved for building one profile.
+const profileMemory = 16 << 20
+
 // profile serves the profiles of the node that received the request, to administrators.
 // It omits net/http/pprof's cmdline, which may contain the administrator's password.
 func profile(c *call) error {
 	if err := c.authorize(roleNodeAdministrator); err != nil {
+		return err
+	}
+	if err := c.reserve(profileMemory); err != nil {
 		return err
 	}
 	w, r := c.w, c.r

@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"net"
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -29,8 +27,13 @@ type call struct {
 	args []string // decoded path parameters
 	user kernel.User
 
+	memory  reservation
+	largest *atomic.Int64 // the most memory that a response of this route has needed
+
 	placements map[kernel.Location]placementInfo // cache of placement
 }
+
+func (c *call) isRead() bool { return c.r.Method == http.MethodGet || c.r.Method == http.MethodHead }
 
 // connect opens a broker connection with the user's permissions. The caller must close it.
 func (c *call) connect(vhost string) (*broker.Conn, error) {
@@ -58,29 +61,6 @@ func (c *call) withConn(vhost string, fn func(*broker.Conn) error) error {
 	}
 	defer conn.Close()
 	return fn(conn)
-}
-
-// Request body limits, in bytes.
-const (
-	smallBody = 64 << 10
-	largeBody = 32 << 20
-)
-
-// read decodes the request body, a JSON object, into v. An empty body leaves v unchanged.
-func (c *call) read(v any) error {
-	raw, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, smallBody))
-	if err != nil {
-		return bodyError(err, smallBody)
-	}
-	return decode(raw, v)
-}
-
-// bodyError converts a failure to read the request body into an API error.
-func bodyError(err error, limit int64) error {
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return &apiError{http.StatusRequestEntityTooLarge, "bad_request", fmt.Sprintf("request body exceeds the limit of %d bytes", limit)}
-	}
-	return badRequest("failed to read the request body")
 }
 
 func decode(raw []byte, v any) error {
@@ -115,7 +95,20 @@ func describeTypeError(wrong *json.UnmarshalTypeError) string {
 
 // writeJSON sends a 200 response.
 func (c *call) writeJSON(body any) error {
-	writeJSON(c.w, http.StatusOK, body)
+	b, err := json.Marshal(body)
+	if err != nil {
+		return fmt.Errorf("encode response: %w", err)
+	}
+	return c.writeEncoded(b)
+}
+
+// writeEncoded sends a 200 response with a JSON text.
+func (c *call) writeEncoded(b []byte) error {
+	if err := c.chargeResponse(int64(len(b))); err != nil {
+		return err
+	}
+	setJSONHeaders(c.w)
+	_, _ = c.w.Write(b) // the client has disconnected
 	return nil
 }
 
@@ -216,134 +209,4 @@ func convertNumbers(v any) any {
 		}
 	}
 	return v
-}
-
-const (
-	// maxLargeBodies is the number of large request bodies that may be in memory at once.
-	maxLargeBodies = 2
-	// bodySlotTimeout is how long a request waits for a slot. bodyChunkTimeout is how long
-	// a request that holds a slot may take for each further 64 KiB.
-	bodySlotTimeout  = 15 * time.Second
-	bodyChunkTimeout = 2 * time.Second
-)
-
-// bodyLimiter limits the large request bodies in memory, in total and to one per user, so
-// that one user cannot starve the others. It is safe for concurrent use.
-type bodyLimiter struct {
-	slots chan struct{}
-	mu    *sync.Mutex
-	users map[string]*userSlot // users that hold or wait for a slot
-}
-
-// userSlot is the single slot of one user.
-type userSlot struct {
-	slot chan struct{}
-	refs int
-}
-
-func newBodyLimiter() bodyLimiter {
-	return bodyLimiter{slots: make(chan struct{}, maxLargeBodies), mu: new(sync.Mutex), users: map[string]*userSlot{}}
-}
-
-// acquire waits for a slot for user. The caller must call release. ok is false if the
-// timeout expires or cancel is closed first.
-func (b *bodyLimiter) acquire(user string, wait time.Duration, cancel <-chan struct{}) (release func(), ok bool) {
-	b.mu.Lock()
-	own := b.users[user]
-	if own == nil {
-		own = &userSlot{slot: make(chan struct{}, 1)}
-		b.users[user] = own
-	}
-	own.refs++
-	b.mu.Unlock()
-	leave := func() {
-		b.mu.Lock()
-		if own.refs--; own.refs == 0 {
-			delete(b.users, user)
-		}
-		b.mu.Unlock()
-	}
-	limit := time.NewTimer(wait)
-	defer limit.Stop()
-	got := 0
-	for _, slot := range []chan struct{}{own.slot, b.slots} {
-		select {
-		case slot <- struct{}{}:
-			got++
-			continue
-		case <-limit.C:
-		case <-cancel:
-		}
-		break
-	}
-	if got == 2 {
-		return func() { <-b.slots; <-own.slot; leave() }, true
-	}
-	if got == 1 {
-		<-own.slot
-	}
-	leave()
-	return nil, false
-}
-
-// readLarge decodes the result of readLargeBody into v.
-func (c *call) readLarge(v any) (release func(), err error) {
-	raw, release, err := c.readLargeBody()
-	if err != nil {
-		return nil, err
-	}
-	if err := decode(raw, v); err != nil {
-		release()
-		return nil, err
-	}
-	return release, nil
-}
-
-// readLargeBody reads a request body of up to largeBody bytes. A body that exceeds
-// smallBody needs a slot, and its remainder must arrive without stalling. If err is nil,
-// the caller must call release.
-func (c *call) readLargeBody() (_ []byte, release func(), err error) {
-	body := http.MaxBytesReader(c.w, c.r.Body, largeBody)
-	var raw bytes.Buffer
-	n, err := io.CopyN(&raw, body, smallBody+1)
-	if err != nil && err != io.EOF {
-		return nil, nil, bodyError(err, largeBody)
-	}
-	release = func() {}
-	if n > smallBody {
-		var ok bool
-		if release, ok = c.s.bodies.acquire(c.user.Name, bodySlotTimeout, c.r.Context().Done()); !ok {
-			return nil, nil, &apiError{http.StatusServiceUnavailable, "unavailable", "timed out waiting to read a large request body (limit 2 at once, 1 per user)"}
-		}
-		if err = c.readRest(&raw, body); err != nil {
-			release()
-			return nil, nil, bodyError(err, largeBody)
-		}
-	}
-	return raw.Bytes(), release, nil
-}
-
-// readRest reads the remainder of a large body, with a deadline for each chunk.
-func (c *call) readRest(raw *bytes.Buffer, body io.Reader) error {
-	control := http.NewResponseController(c.w)
-	end := time.Now().Add(readTimeout)
-	for {
-		step := time.Now().Add(bodyChunkTimeout)
-		if step.After(end) {
-			step = end
-		}
-		if err := control.SetReadDeadline(step); err != nil {
-			return err
-		}
-		_, err := io.CopyN(raw, body, smallBody)
-		if err == io.EOF {
-			// Extend both deadlines, which started with the request. net/http keeps
-			// reading to detect a disconnect.
-			later := time.Now().Add(writeTimeout)
-			return errors.Join(control.SetReadDeadline(later), control.SetWriteDeadline(later))
-		}
-		if err != nil {
-			return err
-		}
-	}
 }

@@ -7,40 +7,6 @@ import (
 	"time"
 )
 
-// A user holds at most one slot, leaving the other for other users. A wait ends on timeout
-// or cancellation.
-func TestBodyLimiterIsFair(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBodyLimiter()
-		first, ok := b.acquire("slow", time.Second, nil)
-		if !ok {
-			t.Fatal("first acquire failed")
-		}
-		if _, ok := b.acquire("slow", time.Second, nil); ok {
-			t.Error("one user acquired both slots")
-		}
-		other, ok := b.acquire("other", time.Second, nil)
-		if !ok {
-			t.Fatal("a second user could not acquire the free slot")
-		}
-		cancel := make(chan struct{})
-		close(cancel)
-		if _, ok := b.acquire("third", time.Hour, cancel); ok {
-			t.Error("acquired a third slot, want at most two")
-		}
-		first()
-		again, ok := b.acquire("slow", time.Second, nil)
-		if !ok {
-			t.Fatal("a released slot could not be acquired")
-		}
-		again()
-		other()
-		if len(b.users) != 0 || len(b.slots) != 0 {
-			t.Errorf("after release: got users %v and %d slots in use, want none", b.users, len(b.slots))
-		}
-	})
-}
-
 // deadlineConn records its read deadline.
 type deadlineConn struct {
 	net.Conn

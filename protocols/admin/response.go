@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -72,6 +73,17 @@ func (c *call) writeError(err error) {
 	writeError(c.w, r.status, r.kind, reason)
 }
 
+// maxErrorReason limits the bytes of an error's reason, which may quote the request.
+const maxErrorReason = 16 << 10
+
+// clip returns s, or a copy of its first n bytes followed by an ellipsis.
+func clip(s string, n int) string {
+	if len(s) <= n {
+		return s
+	}
+	return s[:n] + "..."
+}
+
 // writeError sends an error response in RabbitMQ's format.
 func writeError(w http.ResponseWriter, status int, kind, reason string) {
 	if status == http.StatusUnauthorized {
@@ -80,7 +92,7 @@ func writeError(w http.ResponseWriter, status int, kind, reason string) {
 	writeJSON(w, status, struct {
 		Error  string `json:"error"`
 		Reason string `json:"reason"`
-	}{kind, reason})
+	}{kind, clip(reason, maxErrorReason)})
 }
 
 // writeJSON sends a JSON response.
@@ -90,6 +102,7 @@ func writeJSON(w http.ResponseWriter, status int, body any) {
 		status, b = http.StatusInternalServerError, []byte(`{"error":"internal_error","reason":"failed to encode the response"}`)
 	}
 	setJSONHeaders(w)
+	w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 	w.WriteHeader(status)
 	_, _ = w.Write(b) // the client has disconnected
 }

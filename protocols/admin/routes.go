@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
 // Abbreviations for the route table.
@@ -178,12 +179,15 @@ type entry struct {
 	resource
 	segments []string
 	allow    string
-	local    bool // one of localResources
+	local    bool          // one of localResources
+	check    bool          // one of checkResources
+	largest  *atomic.Int64 // see call.largest
 }
 
 func newTable() (t routeTable) {
 	for i, r := range slices.Concat(resources, localResources) {
-		e := entry{resource: r, segments: strings.Split(r.path, "/"), local: i >= len(resources)}
+		e := entry{resource: r, segments: strings.Split(r.path, "/"), local: i >= len(resources), largest: new(atomic.Int64)}
+		e.check = e.local && i < len(resources)+len(checkResources)
 		allow := []string{http.MethodOptions}
 		for m := range r.methods {
 			if allow = append(allow, m); m == http.MethodGet {
@@ -195,6 +199,19 @@ func newTable() (t routeTable) {
 		t = append(t, e)
 	}
 	return t
+}
+
+// Routes returns the method and path of every route that needs a login, as in
+// "GET /api/queues/{vhost}".
+func Routes() []string {
+	routes := []string{onGet + " " + perObjectPath, onGet + " " + pprofPath}
+	for _, e := range newTable() {
+		for method := range e.methods {
+			routes = append(routes, method+" /api/"+e.path)
+		}
+	}
+	slices.Sort(routes)
+	return routes
 }
 
 // find returns the first route that matches path, and the path parameters.
@@ -280,6 +297,7 @@ func dispatch(c *call) error {
 	}
 	c.w.Header().Del("Allow")
 	c.args = args
+	c.largest = e.largest
 	if !e.local {
 		if err := c.awaitReady(); err != nil {
 			return err
@@ -290,6 +308,11 @@ func dispatch(c *call) error {
 	}
 	if vhost, ok := e.vhost(args); ok {
 		if err := c.checkVHost(vhost); err != nil {
+			return err
+		}
+	}
+	if !e.check { // a health check has a short response and must not wait for other requests
+		if err := c.admit(); err != nil {
 			return err
 		}
 	}

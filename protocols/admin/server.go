@@ -7,6 +7,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,8 +38,8 @@ const (
 	// drainTime is how long Shutdown waits for in-flight requests and for connections that
 	// have not sent a request yet.
 	drainTime = 2 * time.Second
-	// importTimeout replaces writeTimeout for an import of definitions.
-	importTimeout = 30 * time.Minute
+	// maxScrapes is how many responses to /metrics are built at once.
+	maxScrapes = 2
 	// readyTimeout is how long a request waits for the node to open, and again for its lease.
 	readyTimeout = 5 * time.Second
 )
@@ -66,7 +67,10 @@ type Config struct {
 	Mapper Mapper
 	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
-	Log      zerolog.Logger
+	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and
+	// the least is 64 MiB.
+	Memory int64
+	Log    zerolog.Logger
 }
 
 // Server is a node's HTTP server. It is safe for concurrent use.
@@ -77,7 +81,9 @@ type Server struct {
 	cfg    Config
 	http   *http.Server
 	table  routeTable
-	bodies bodyLimiter
+	memory *memoryBudget
+
+	importing chan struct{} // holds a token while a request imports definitions
 }
 
 // NewServer returns a Server that answers only health checks, /metrics and requests for the
@@ -86,7 +92,10 @@ func NewServer(cfg Config) *Server {
 	if cfg.Gatherer == nil {
 		cfg.Gatherer = prometheus.NewRegistry()
 	}
-	s := &Server{opened: make(chan struct{}), cfg: cfg, table: newTable(), bodies: newBodyLimiter()}
+	s := &Server{
+		opened: make(chan struct{}), cfg: cfg, table: newTable(),
+		memory: newMemoryBudget(cmp.Or(cfg.Memory, defaultMemory)), importing: make(chan struct{}, 1),
+	}
 	s.http = &http.Server{
 		Handler:           withOriginCheck(withAudit(s.routes(), cfg.Log), cfg.Log),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
@@ -111,7 +120,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /health/live", live)
 	mux.HandleFunc("GET /health/ready", s.ready)
 	mux.HandleFunc("GET /health", s.ready)
-	mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{Timeout: readTimeout}))
+	mux.Handle("GET /metrics", s.metrics())
 	mux.HandleFunc("GET "+perObjectPath, s.handle(perObjectMetrics))
 	mux.HandleFunc("GET "+pprofPath, s.handle(profile))
 	console.Register(mux)
@@ -128,10 +137,28 @@ func (s *Server) routes() http.Handler {
 	})
 }
 
+// metrics returns the handler of /metrics. It needs no login, so it is outside the memory budget.
+// The timeout handler buffers the page, so a client that does not read it delays no other.
+func (s *Server) metrics() http.Handler {
+	page := promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{})
+	building := make(chan struct{}, maxScrapes)
+	return http.TimeoutHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case building <- struct{}{}:
+			defer func() { <-building }()
+			page.ServeHTTP(w, r)
+		case <-r.Context().Done():
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}), readTimeout, "timed out collecting metrics\n")
+}
+
 // handle returns an HTTP handler that runs fn once the Server is open.
 func (s *Server) handle(fn handler) http.HandlerFunc {
+	largest := new(atomic.Int64)
 	return func(w http.ResponseWriter, r *http.Request) {
-		c := &call{s: s, w: w, r: r}
+		c := &call{s: s, w: w, r: r, largest: largest}
+		defer c.memory.release()
 		if r.Header.Get(csrfHeader) != "" {
 			c.w = noChallenge{w}
 		}
@@ -140,7 +167,8 @@ func (s *Server) handle(fn handler) http.HandlerFunc {
 			err = fn(c)
 		}
 		if err != nil {
-			c.writeError(err)
+			c.memory.release()
+			c.refuse(err)
 		}
 	}
 }

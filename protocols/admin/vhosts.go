@@ -105,6 +105,9 @@ func getVHost(c *call) error {
 	return writeObject(c, c.s.vhostInfo(&t, c.measureVHosts(t.Name)[t.Name]))
 }
 
+// maxTags limits the tags in a string, whose memory decodedSize does not count.
+const maxTags = 32
+
 // tagList decodes from a JSON array or a comma-separated string.
 type tagList []string
 
@@ -118,6 +121,9 @@ func (w *tagList) UnmarshalJSON(b []byte) error {
 	var text string
 	if err := json.Unmarshal(b, &text); err != nil {
 		return fmt.Errorf("tags must be an array or a string: %w", err)
+	}
+	if strings.Count(text, ",") >= maxTags {
+		return fmt.Errorf("more than %d tags must be given as an array", maxTags)
 	}
 	*w = tagList{}
 	for _, tag := range strings.Split(text, ",") {

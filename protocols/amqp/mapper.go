@@ -83,7 +83,12 @@ func (Mapper) Record(exchange, key string, properties map[string]any, body []byt
 	return &b.record, opt, nil
 }
 
-// Message converts a record read from topic to an AMQP message.
+// maxJSONHeaders limits the bytes of a header table that Message decodes. It is RabbitMQ's default
+// frame_max, which limits the headers that its HTTP API returns.
+const maxJSONHeaders = 128 << 10
+
+// Message converts a record read from topic to an AMQP message. As in a delivery, headers beyond
+// maxJSONHeaders are left out and headerDropped is set.
 func (Mapper) Message(v *kernel.View, topic string) (exchange, key string, properties map[string]any) {
 	var e encoder
 	e.read(v, topic)
@@ -105,6 +110,9 @@ func (Mapper) Message(v *kernel.View, topic string) (exchange, key string, prope
 	}
 	if p.Has(wire.HasTimestamp) {
 		properties["timestamp"] = p.Timestamp
+	}
+	if len(p.Headers) > maxJSONHeaders {
+		p.Headers = wire.AppendBoolField(truncateTable(slices.Clone(p.Headers), maxJSONHeaders, ""), headerDropped, true)
 	}
 	if p.Has(wire.HasHeaders) {
 		if t, err := wire.ReadTable(p.Headers); err == nil {

@@ -14,6 +14,7 @@ type Memory struct {
 	MQTTIn        Bytes `key:"mqtt_in" default:"0" about:"memory for partially received MQTT packets larger than 64KiB; 0 = 1/8 of memory.limit, at most 256MiB"`
 	KafkaRequests Bytes `key:"kafka_requests" default:"0" about:"memory for Kafka requests larger than 1MiB, raised to 100MiB if lower; 0 = 1/8 of memory.limit, at most 256MiB"`
 	KafkaFetches  Bytes `key:"kafka_fetches" default:"0" about:"memory for Kafka fetch responses; 0 = 1/8 of memory.limit, at most 256MiB"`
+	HTTP          Bytes `key:"http" default:"0" about:"memory for HTTP requests and responses, raised to 64MiB if lower; 0 = 1/4 of memory.limit, at most 256MiB"`
 }
 
 // minMemory is the lowest usable value of memory.limit.
@@ -36,7 +37,7 @@ func (m Memory) WithDefaults(limit int64) Memory {
 	}{
 		{&m.InFlight, 16 * mib, 32}, {&m.Volatile, 64 * mib, 8}, {&m.Cache, 64 * mib, 8}, {&m.Retained, 64 * mib, 16},
 		{&m.AMQPOut, 256 * mib, 8}, {&m.AMQPIn, 512 * mib, 8}, {&m.MQTTOut, 256 * mib, 8}, {&m.MQTTIn, 256 * mib, 8},
-		{&m.KafkaRequests, 256 * mib, 8}, {&m.KafkaFetches, 256 * mib, 8},
+		{&m.KafkaRequests, 256 * mib, 8}, {&m.KafkaFetches, 256 * mib, 8}, {&m.HTTP, 256 * mib, 4},
 	} {
 		if *s.v > 0 {
 			continue
