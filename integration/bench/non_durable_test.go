@@ -2,7 +2,7 @@ package bench
 
 import (
 	"encoding/binary"
-	"os"
+	"flag"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,23 +69,24 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 	}
 }
 
-// BenchmarkNonDurableRates compares this build with the binary in TRIVIUM_BASELINE while
+var baseline = flag.String("baseline", "", "absolute path of the build that BenchmarkNonDurableRates compares with")
+
+// BenchmarkNonDurableRates compares this build with the one that -baseline names while
 // consumers keep up. It fails if the median ratio of alternating runs is below 0.9.
 func BenchmarkNonDurableRates(b *testing.B) {
 	const (
 		rounds = 9
 		mark   = 0.9
 	)
-	baseline := os.Getenv("TRIVIUM_BASELINE")
-	if baseline == "" {
-		b.Skip("TRIVIUM_BASELINE does not name a binary")
+	if *baseline == "" {
+		b.Skip("-baseline does not name a binary")
 	}
 	for _, load := range []struct {
 		name string
 		rate func(*testing.B, harness.Addresses) float64
 	}{{"transient", transientRate}, {"rpc", rpcRate}} {
 		b.Run(load.name, func(b *testing.B) {
-			nodes := [2]*harness.Broker{harness.Start(b), harness.StartBinary(b, baseline)}
+			nodes := [2]*harness.Broker{harness.Start(b), harness.StartBinary(b, *baseline)}
 			var ratios []float64
 			for round := range rounds {
 				var rates [2]float64
