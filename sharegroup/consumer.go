@@ -32,8 +32,15 @@ type Options struct {
 	WasActive bool
 	// Timeout overrides Policy.ConsumerTimeout unless it is 0. Negative is unlimited.
 	Timeout int64
-	// Batch gives the consumer a run of records per turn instead of one.
+	// Batch gives the consumer a run of records per turn instead of one. See
+	// Group.BeginFetch.
 	Batch bool
+	// Unthrottled exempts a consumer that cannot fail a delivery from the batch limits of
+	// records that have failed often. Auto and Pull imply it.
+	Unthrottled bool
+	// Connection, unless it is 0, identifies consumers that die together. Those batch limits
+	// apply to the sum of their records.
+	Connection uint64
 }
 
 // consumer is one consumer in a Group.
@@ -46,6 +53,8 @@ type consumer struct {
 	batch     bool
 	priority  int
 	timeout   int64
+	throttle  throttleState
+	refill    refill
 
 	wasActive bool
 	joined    uint64 // position in join order
@@ -73,6 +82,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
 		wasActive: opt.WasActive, joined: g.joins, batch: opt.Batch,
+		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto || opt.Pull, fetchLimit: unlimited},
 	}
 	g.joins++
 	if !m.pull {
@@ -80,6 +90,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	}
 	g.exclusive = g.exclusive || m.exclusive
 	g.byID[m.Consumer] = m
+	g.throttle.consumers = nil
 	g.elect()
 	return m.Consumer, nil
 }
@@ -95,6 +106,7 @@ func (g *Group) Grant(id ConsumerID, n int) error {
 		n = math.MaxInt - m.credit
 	}
 	m.credit = max(0, m.credit+n)
+	m.refill.awaited = false
 	g.updateRing(m)
 	return nil
 }
@@ -153,6 +165,8 @@ func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
 	for _, w := range g.windows {
 		n += w.ReleaseAll(id, counted)
 	}
+	g.throttle.consumers = nil
+	g.throttle.prune(m.client())
 	g.elect()
 	if len(g.byID) == 0 {
 		g.Exact()
@@ -162,6 +176,7 @@ func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
 
 // deactivate removes a consumer from the active count.
 func (g *Group) deactivate(m *consumer) {
+	m.refill.awaited = false
 	if !m.pull {
 		g.consumers--
 	}
@@ -176,7 +191,7 @@ func (g *Group) deactivate(m *consumer) {
 // updateRing adds a consumer at the end of its priority's ring, or removes it, according
 // to its credit.
 func (g *Group) updateRing(m *consumer) {
-	wanted := m.credit > 0 && !m.stopped && !m.pull && g.eligible(m)
+	wanted := m.credit > 0 && !m.stopped && !m.pull && !m.throttle.paused && g.eligible(m)
 	if wanted == (m.next != nil) {
 		return
 	}

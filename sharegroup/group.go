@@ -21,7 +21,9 @@ type Group struct {
 	joins     uint64
 	// rings holds one round-robin ring of consumers with credit per consumer priority,
 	// highest first. Each entry is the consumer whose turn it is.
-	rings []*consumer
+	rings     []*consumer
+	refilling []*consumer // see refill
+	throttle  throttle
 
 	active   *consumer // see Policy.SingleActive
 	draining bool      // active was preempted and gets no more records
@@ -210,6 +212,7 @@ func (g groupHost) locked(deadline int64) { g.deadline = min(g.deadline, deadlin
 func (g groupHost) refund(id ConsumerID, records int) {
 	if m := g.byID[id]; m != nil && !m.pull {
 		m.credit += records
+		m.refill.awaited = false
 		g.updateRing(m)
 	}
 }

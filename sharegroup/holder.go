@@ -206,8 +206,9 @@ func (g *Group) Pass(from, to ConsumerID, partition int32, offset int64) bool {
 	return w != nil && g.byID[to] != nil && w.Pass(from, to, offset)
 }
 
-// Reacquire calls Window.Reacquire on a partition's window.
+// Reacquire calls Window.Reacquire on a partition's window. It refuses a record that has
+// failed so often that the consumer holds too many others for it.
 func (g *Group) Reacquire(id ConsumerID, partition int32, offset int64) bool {
-	w := g.Window(partition)
-	return w != nil && g.byID[id] != nil && w.Reacquire(id, offset)
+	w, m := g.Window(partition), g.byID[id]
+	return w != nil && m != nil && g.reacquireThrottled(w, m, offset)
 }

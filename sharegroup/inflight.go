@@ -14,6 +14,7 @@ type inFlight struct {
 	next           int64 // the next unread record; never a settled one
 	gap            int64 // next..gap-1 is known to hold no settled or closing offset
 	redeliverBelow int64 // records below may have been delivered before next passed them
+	failedBelow    int64 // records below may have failed under an earlier leader
 	ahead          int64 // settled offsets at or above next
 
 	closing spanSet // holes at or above next, archived when next steps over them
@@ -59,6 +60,9 @@ func (w *Window) open() {
 	o.next = w.ackFloor
 	o.end = max(o.end, w.ackFloor)
 	o.ahead = w.settled.count
+	for offset := range w.failed {
+		o.failedBelow = max(o.failedBelow, offset+1)
+	}
 	o.reserved(w)
 	if n := len(w.levelMarks); n > 0 {
 		w.addLevels(n)

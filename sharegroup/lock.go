@@ -66,6 +66,7 @@ func (w *Window) Expire(now int64) (n int) {
 		n++
 		p, i := o.dir.find(m.offset), int(m.offset&pageMask)
 		o.unhold(p, 1<<i, o.lookup(p.slots[i].member))
+		p.released &^= 1 << i
 		w.requeue(p, i, true)
 		o.drain(p)
 	}

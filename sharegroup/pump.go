@@ -18,23 +18,30 @@ const quantum = 64
 // that the budget ended the step: pump again, after others have had their turn.
 func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	g.begin()
-	for budget > 0 && len(g.rings) > 0 && len(g.ready) > 0 {
+	g.resumePaused()
+	g.endRefills(now)
+	for budget > 0 && g.hasTaker() && len(g.ready) > 0 {
 		w := g.ready[0]
 		w.o.acquisition++
 		left := min(budget, quantum)
 		budget -= left
-		for left > 0 && len(g.rings) > 0 && w.HasAvailable() {
-			n := g.serve(w, left, now)
-			if n == 0 {
+		paused := false
+		for left > 0 && g.hasTaker() && w.HasAvailable() {
+			var n int
+			n, paused = g.serve(w, left, now)
+			if n == 0 && !paused {
 				break
 			}
 			left -= n
 		}
 		budget += left
 		g.demand(w)
+		if paused && !g.hasTaker() {
+			break // w stays first, or other partitions would keep the consumers too full for it
+		}
 		g.rotate(w)
 	}
-	return g.outs, len(g.rings) > 0 && len(g.ready) > 0
+	return g.outs, g.hasTaker() && len(g.ready) > 0
 }
 
 // demand reports the consumers' total credit to a window if that exceeds its
@@ -71,22 +78,25 @@ func (g *Group) credit(most int64) (n int64) {
 }
 
 // serve gives the next consumer one record, or all it can take if it is the only one
-// or wants batches.
-func (g *Group) serve(w *Window, most int, now int64) int {
+// or wants batches. It pauses a consumer whose throttle is full.
+func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 	m := g.rings[0]
 	n := 1
 	if m.next == m || m.batch {
 		n = min(most, m.credit)
 	}
-	if n = g.give(w, m, n, now); n == 0 {
-		return 0
-	}
-	if m.credit -= n; m.credit == 0 {
+	given, paused = g.giveThrottled(w, m, n, now)
+	m.credit -= given
+	switch {
+	case paused:
+		g.pause(m)
+	case m.credit == 0:
 		g.updateRing(m)
-	} else {
+		g.awaitRefill(m, now)
+	case given > 0:
 		g.rings[0] = m.next
 	}
-	return n
+	return given, paused
 }
 
 // give acquires for a consumer into its delivery and returns how many it got.
@@ -191,7 +201,8 @@ func (g *Group) await(n int) {
 	}
 }
 
-// AcquireFrom is Acquire on one partition.
+// AcquireFrom is Acquire on one partition, within the batch limits of records that have
+// failed often.
 func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([]Run, error) {
 	g.begin()
 	m, w := g.byID[id], g.Window(partition)
@@ -209,7 +220,7 @@ func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([
 		return nil, nil
 	}
 	w.o.acquisition++
-	if g.give(w, m, n, now) == 0 {
+	if got, _ := g.giveThrottled(w, m, n, now); got == 0 {
 		return nil, nil
 	}
 	return g.outs[0].Runs, nil

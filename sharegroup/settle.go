@@ -167,6 +167,9 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			if a.Outcome == Cancel {
 				p.slots[i].acquired--
 			}
+			if a.Outcome == Fail && p.slots[i].failed == 0 {
+				p.released |= 1 << i
+			}
 			w.requeue(p, i, a.Outcome == Fail)
 		}
 	}
@@ -297,6 +300,9 @@ func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 			}
 			n++
 			o.unhold(p, 1<<i, h)
+			if counted {
+				p.released &^= 1 << i
+			}
 			w.requeue(p, i, counted)
 			o.drain(p)
 		}

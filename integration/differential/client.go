@@ -39,8 +39,9 @@ type client struct {
 	arguments    amqp.Table
 	policies     map[string]amqp.Table // definitions by kind of policy
 	hadTTLPolicy bool
-	ready        int // messages, after the previous step
-	lastRequeued int // highest message number requeued since the queue was empty
+	ready        int  // messages, after the previous step
+	lastRequeued int  // highest message number requeued since the queue was empty
+	abandoned    bool // a channel was closed with unacknowledged deliveries of a quorum queue
 
 	ch          *amqp.Channel
 	returns     chan amqp.Return

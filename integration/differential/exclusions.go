@@ -58,9 +58,24 @@ func (c *client) publishDiffers() bool {
 }
 
 func (c *client) policyDiffers(definition amqp.Table) bool {
+	if c.abandoned && limitsDeliveries(definition["delivery-limit"]) { // see abandonDiffers
+		return true
+	}
 	// A policy that sets a length limit together with reject-publish first trims the
 	// backlog as if it were drop-head.
 	return c.ready > 0 && rejectsPublishes(definition) && (definition["max-length"] != nil || definition["max-length-bytes"] != nil)
+}
+
+func limitsDeliveries(limit any) bool {
+	n, _ := limit.(int)
+	return n > 0
+}
+
+// abandonDiffers reports whether closing a channel with that many unacknowledged deliveries
+// shows a known difference.
+func (c *client) abandonDiffers(unacked int) bool {
+	// Messages near their delivery limit are redelivered in full batches.
+	return c.quorum && unacked > 0 && slices.ContainsFunc(c.values("delivery-limit"), limitsDeliveries)
 }
 
 // nackDiffers reports whether nacking the deliveries together shows a known difference.

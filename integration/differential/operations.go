@@ -229,18 +229,20 @@ func (g *generator) toggleConsumer() {
 // show a known difference.
 func (g *generator) closeChannel() {
 	g.add("close channel", func(c *client) (string, error) {
-		if c.consumer != nil && c.nackDiffers(c.unacked, true) {
+		differs := func() bool { return c.nackDiffers(c.unacked, true) || c.abandonDiffers(len(c.unacked)) }
+		if c.consumer != nil && differs() {
 			c.consumer = nil
 			if err := c.ch.Cancel(c.consumerTag, false); err != nil {
 				return "", err
 			}
 		}
-		for ; c.nackDiffers(c.unacked, true); c.unacked = c.unacked[1:] {
+		for ; differs(); c.unacked = c.unacked[1:] {
 			if err := c.ch.Ack(c.unacked[0].tag, false); err != nil {
 				return "", err
 			}
 		}
 		c.noteRequeued(c.unacked...)
+		c.abandoned = c.abandoned || c.quorum && len(c.unacked) > 0
 		return fmt.Sprint(c.unacked), c.ch.Close()
 	})
 }

@@ -68,7 +68,7 @@ func (m *member) enter(to kernel.Receiver) (replaced []*member, err error) {
 	l, g, session := m.l, m.g, m.req.Options.Session
 	options := m.req.Options
 	options.AutoSettle = options.AutoSettle && !m.req.Remote
-	m.Consumer, err = l.store.Join(g.id, options, to)
+	m.Consumer, err = l.store.JoinFrom(m.req.Connection, g.id, options, to)
 	switch name := view.QueueName(g.addr); {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
 		err = kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)

@@ -32,6 +32,7 @@ type Consumer struct {
 	// Only the shard uses these.
 	fetching    *pendingFetch // nil between fetches
 	firstWindow int           // see acquirePartial
+	rampUp      rampUp
 
 	// busy is held while the receiver is called.
 	busy    sync.Mutex
@@ -297,6 +298,9 @@ func (s *shard) lend(sh *shareGroup) {
 			}
 		}
 		m.lent = m.units.Take(m, want)
+		if m.remaining > 0 {
+			m.rampUp.lent(sh.group, m.id, m.lent == m.remaining)
+		}
 		if m.lent > 0 {
 			sh.group.Grant(m.id, m.lent) //nolint:errcheck // the consumer is known to the group
 		}

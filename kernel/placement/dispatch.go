@@ -105,6 +105,9 @@ func records(runs []sharegroup.Run) (n int) {
 func (s *shard) delivered(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
 	n := uint64(len(s.batch))
 	m.got += len(s.batch)
+	if m.rampUp.delivered(sh.group, m.id, len(s.batch), s.bytes) {
+		s.queue(sh) // other consumers may have waited for this one
+	}
 	sh.stat.delivered.Add(n)
 	s.metrics.Delivered.Add(n)
 	var again uint64

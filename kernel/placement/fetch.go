@@ -47,6 +47,7 @@ func (s *shard) startFetch(m *Consumer, f *kernel.Fetch) {
 	m.fetching = p
 	sh.fetchers = append(sh.fetchers, m)
 	sh.group.SetLock(m.id, int64(f.Lock))
+	sh.group.BeginFetch(m.id)
 	if !p.partial {
 		sh.group.Grant(m.id, p.left) //nolint:errcheck // it is a member
 	}

@@ -320,6 +320,12 @@ func (g *Group) Count(id GroupID) (ready, held int64, consumers int) {
 // Join adds a consumer to a share group. to may be nil for a pull consumer. Errors:
 // CodeNotFound, CodeAccessRefused (exclusive conflict).
 func (g *Group) Join(id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+	return g.JoinFrom(0, id, opt, to)
+}
+
+// JoinFrom is Join for a consumer that ends with a client's connection, as do the connection's
+// other consumers.
+func (g *Group) JoinFrom(conn kernel.ConnectionID, id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	sh := g.shareGroup(id)
 	if sh == nil {
 		return nil, fsm.GroupNotFound(id)
@@ -330,7 +336,7 @@ func (g *Group) Join(id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver)
 	var m *Consumer
 	err := error(errStopped)
 	s := sh.topic.shard
-	s.call(func() { m, err = s.join(sh, opt, to) })
+	s.call(func() { m, err = s.join(sh, conn, opt, to) })
 	return m, err
 }
 

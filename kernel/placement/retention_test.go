@@ -123,7 +123,7 @@ func TestHandlesAfterCheckpointInstall(t *testing.T) {
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
-	_, err = g.shards[0].join(g.shareGroup(1), kernel.ConsumerOptions{}, s)
+	_, err = g.shards[0].join(g.shareGroup(1), 0, kernel.ConsumerOptions{}, s)
 	must(t, err)
 	g.installEmpty(t)
 	g.step()

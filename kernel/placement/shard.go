@@ -53,6 +53,7 @@ type shard struct {
 	watched           []*shareGroup // that have reserved ahead
 	timed             []*shareGroup // whose consumers may time out
 	locked            []*shareGroup // that have records with a lock timeout
+	refilling         refillWaits
 	dues              dueHeap
 	sessions          map[string]*sessionOrder // by tenant and group name
 	under             *deadLetterWorker
@@ -341,6 +342,9 @@ func (s *shard) pumpGroup(sh *shareGroup, budget int, now int64) (assigned int) 
 	}
 	s.repay(sh)
 	s.serveFetches(sh, more, now)
+	if sh.group.AwaitsRefill() {
+		s.refilling.add(sh)
+	}
 	if len(outs) > 0 {
 		s.releaseBuffers(sh)
 	}
@@ -615,7 +619,7 @@ func (s *shard) stepDown(reason error) {
 }
 
 // join adds a member.
-func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+func (s *shard) join(sh *shareGroup, conn kernel.ConnectionID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	if sh.gone {
 		return nil, fsm.GroupNotFound(sh.ID)
 	}
@@ -624,7 +628,7 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 	}
 	s.activate(sh)
 	id, err := sh.group.Join(sharegroup.Options{
-		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches,
+		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches, Unthrottled: opt.AutoSettle, Connection: uint64(conn),
 		Priority: opt.Priority, WasActive: opt.WasActive, Timeout: int64(max(opt.Timeout, 0)),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
@@ -644,6 +648,7 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 	if sh.group.Timeout(id) > 0 {
 		s.watchTimeouts(sh)
 	}
+	m.rampUp.start(sh.group, id, &opt)
 	s.joinPrefetch(m, opt.SharedPrefetch)
 	s.subscribe(sh)
 	s.updateOrder(sh)
@@ -704,6 +709,9 @@ func (s *shard) tick() {
 	s.retryDeadLetters()
 	s.checkTimeouts()
 	s.expireLocks()
+	for _, sh := range s.refilling.take() {
+		s.queue(sh)
+	}
 	s.lowerMarks()
 	s.sweep()
 }

@@ -47,6 +47,7 @@ type shareGroup struct {
 	prefetchers    []*Consumer                            // consumers with a shared prefetch
 	fetchers       []*Consumer                            // consumers with a pending fetch
 	locksWatched   bool                                   // in the shard's list of groups with lock timeouts
+	refillWatched  bool                                   // in the shard's refillWaits
 	active         bool                                   // notified of appends
 	queued         bool                                   // in the shard's run queue
 	touched        bool                                   // changed in this step

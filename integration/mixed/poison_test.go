@@ -1,0 +1,106 @@
+package mixed
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+
+	mqtt "github.com/eclipse/paho.mqtt.golang"
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+const (
+	poisonBacklog = 30
+	poisonBody    = "15"
+)
+
+// poisonWorker is a consumer of the queue "work" that acknowledges on request.
+type poisonWorker struct {
+	messages <-chan poisonMessage
+	die      func()
+}
+
+type poisonMessage struct {
+	body string
+	ack  func()
+}
+
+func amqpWorker(t *testing.T, b *harness.Broker) poisonWorker {
+	_, ch, socket, err := b.OpenAMQP()
+	harness.Must(t, err)
+	deliveries, err := ch.Consume("work", "", false, false, false, false, nil)
+	harness.Must(t, err)
+	messages := make(chan poisonMessage, poisonBacklog)
+	go func() {
+		for d := range deliveries {
+			messages <- poisonMessage{string(d.Body), func() { harness.Must(t, d.Ack(false)) }}
+		}
+	}()
+	return poisonWorker{messages, func() { socket.Close() }}
+}
+
+func mqttWorker(t *testing.T, b *harness.Broker, clean bool) poisonWorker {
+	messages := make(chan poisonMessage, poisonBacklog)
+	c, socket, err := b.OpenMQTT("worker", func(o *mqtt.ClientOptions) {
+		o.SetCleanSession(clean).SetAutoAckDisabled(true)
+		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { messages <- poisonMessage{string(m.Payload()), m.Ack} })
+	})
+	harness.Must(t, err)
+	harness.WaitToken(t, c.Subscribe("$share/work/work", 1, nil))
+	return poisonWorker{messages, func() { socket.Close() }}
+}
+
+// The first worker dies holding the whole backlog. The second gets each last attempt alone and
+// dies on the poison message, which is the only one to be dead-lettered.
+func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
+	for name, start := range map[string]func(*testing.T, *harness.Broker) poisonWorker{
+		"AMQP":                    amqpWorker,
+		"MQTT":                    func(t *testing.T, b *harness.Broker) poisonWorker { return mqttWorker(t, b, true) },
+		"MQTT persistent session": func(t *testing.T, b *harness.Broker) poisonWorker { return mqttWorker(t, b, false) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := harness.Start(t)
+			_, ch := b.DialAMQP(t)
+			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
+				"x-queue-type": "quorum", "x-delivery-limit": 1, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead",
+			})
+			harness.Must(t, err)
+			harness.Declare(t, ch, "dead")
+			harness.Must(t, ch.Confirm(false))
+			for i := range poisonBacklog {
+				harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
+			}
+
+			w := start(t, b)
+			for range poisonBacklog {
+				harness.Receive(t, w.messages)
+			}
+			w.die()
+			harness.Wait(t, harness.Timeout, "the backlog is requeued", func() bool { return ready(t, ch, "work") == poisonBacklog })
+
+			w = start(t, b)
+			for i := range poisonBacklog {
+				m := harness.Receive(t, w.messages)
+				if m.body != strconv.Itoa(i) {
+					t.Fatalf("got message %s, want %d", m.body, i)
+				}
+				left := poisonBacklog - i - 1
+				harness.Wait(t, harness.Timeout, fmt.Sprint(left, " messages are ready"), func() bool { return ready(t, ch, "work") == left })
+				if m.body != poisonBody {
+					m.ack()
+					continue
+				}
+				w.die()
+				harness.Wait(t, harness.Timeout, "a dead letter", func() bool { return ready(t, ch, "dead") > 0 })
+				w = start(t, b)
+			}
+			defer w.die()
+			if d := get(t, ch, "dead"); string(d.Body) != poisonBody || d.MessageCount != 0 {
+				t.Errorf("got dead letter %s and %d more, want only %s", d.Body, d.MessageCount, poisonBody)
+			}
+		})
+	}
+}

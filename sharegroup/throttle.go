@@ -1,0 +1,240 @@
+package sharegroup
+
+import (
+	"math"
+	"slices"
+)
+
+// A record that crashes its consumer fails every record that the consumer holds. So that only
+// that record reaches the delivery limit, records that have failed often are delivered in ever
+// smaller batches, and the last attempt is made alone (KAFKA-17541).
+
+const (
+	unlimited = math.MaxInt
+
+	// throttledAttempts is the largest number of attempts with a limited batch size.
+	throttledAttempts = 10
+)
+
+// batchLimit returns the size of the largest batch for a record that has failed so often. It
+// applies once half of the attempts are used, halves with each failure, and is 1 for the last
+// attempt.
+func (l Limit) batchLimit(failed uint16) int {
+	left := int64(l.Max) - int64(failed)
+	if !l.Enabled || left >= int64(failed) || left >= throttledAttempts {
+		return unlimited
+	}
+	return 1 << max(left, 0)
+}
+
+// throttle limits the deliveries of a group's records that have failed often.
+//
+// A record is suspect if a consumer left or lost its lock while it held the record. A client
+// that holds a suspect record holds no more records than that record's batch limit.
+//
+// For a consumer with Options.Batch, the batch limit of any record limits the size of the fetch
+// instead, as in Kafka. Such a client may send its acks only after the next fetch has returned,
+// so it is made to wait for them only around the last attempt of a suspect record.
+type throttle struct {
+	suspects  map[client][]suspect    // may include records that are no longer held
+	consumers map[client][]ConsumerID // built on demand; nil after a consumer joins or leaves
+	paused    []*consumer             // out of their rings until the next Pump
+}
+
+// client identifies the consumers that die together: those of one connection, or else one
+// consumer.
+type client struct {
+	connection uint64
+	consumer   ConsumerID
+}
+
+// throttleState is a consumer's part of the throttle.
+type throttleState struct {
+	connection uint64
+	exempt     bool
+	paused     bool
+	fetched    int // records in the current fetch
+	fetchLimit int // lowest batch limit among them
+}
+
+func (m *consumer) client() client {
+	if m.throttle.connection == 0 {
+		return client{consumer: m.Consumer}
+	}
+	return client{connection: m.throttle.connection}
+}
+
+// suspect is a suspect record that was delivered to a consumer.
+type suspect struct {
+	window *Window
+	offset int64
+	holder ConsumerID
+	limit  int
+}
+
+// BeginFetch starts a new batch for a consumer with Options.Batch.
+func (g *Group) BeginFetch(id ConsumerID) {
+	if m := g.byID[id]; m != nil {
+		m.throttle.fetched = 0
+		m.throttle.fetchLimit = unlimited
+	}
+}
+
+// giveThrottled is give within the throttle. full reports that the throttle
+// withheld an available record.
+func (g *Group) giveThrottled(w *Window, m *consumer, n int, now int64) (got int, full bool) {
+	t := &m.throttle
+	if t.exempt || !g.policy.Limit.Enabled {
+		return g.give(w, m, n, now), false
+	}
+	for got < n && w.HasAvailable() {
+		most := n - got
+		fetchLimit, heldLimit := t.fetchLimit, g.throttle.heldLimit(m)
+		next := suspect{limit: unlimited}
+		if w.hasFailedRecords() {
+			most = 1 // each has its own limits
+			head, _ := w.Head()
+			var inFetch int
+			next, inFetch = w.limits(head, m.batch)
+			fetchLimit = min(fetchLimit, inFetch)
+			heldLimit = min(heldLimit, next.limit)
+		}
+		if m.batch {
+			most = min(most, fetchLimit-t.fetched)
+		}
+		if heldLimit != unlimited {
+			most = min(most, heldLimit-g.heldByClient(m))
+		}
+		if most <= 0 {
+			return got, true
+		}
+		given := g.give(w, m, most, now)
+		if given == 0 {
+			break
+		}
+		got += given
+		t.fetched += given
+		t.fetchLimit = fetchLimit
+		g.throttle.add(m, next)
+	}
+	return got, false
+}
+
+// reacquireThrottled is Window.Reacquire within the throttle.
+func (g *Group) reacquireThrottled(w *Window, m *consumer, offset int64) bool {
+	if m.throttle.exempt || !g.policy.Limit.Enabled {
+		return w.Reacquire(m.Consumer, offset)
+	}
+	next, _ := w.limits(offset, m.batch)
+	limit := min(next.limit, g.throttle.heldLimit(m))
+	if limit != unlimited && g.heldByClient(m) >= limit || !w.Reacquire(m.Consumer, offset) {
+		return false
+	}
+	g.throttle.add(m, next)
+	return true
+}
+
+// add notes that a consumer was given a record, if that limits its client.
+func (t *throttle) add(m *consumer, s suspect) {
+	if s.limit == unlimited {
+		return
+	}
+	if t.suspects == nil {
+		t.suspects = make(map[client][]suspect)
+	}
+	s.holder = m.Consumer
+	t.suspects[m.client()] = append(t.suspects[m.client()], s)
+}
+
+// heldLimit returns the lowest limit among the suspect records that a consumer's client holds.
+func (t *throttle) heldLimit(m *consumer) int {
+	if len(t.suspects) == 0 {
+		return unlimited
+	}
+	limit := unlimited
+	for _, s := range t.prune(m.client()) {
+		limit = min(limit, s.limit)
+	}
+	return limit
+}
+
+// prune forgets the suspect records that a client no longer holds, and returns the others.
+func (t *throttle) prune(c client) []suspect {
+	held := slices.DeleteFunc(t.suspects[c], func(s suspect) bool { return !s.window.holds(s.holder, s.offset) })
+	if len(held) == 0 {
+		delete(t.suspects, c)
+	} else {
+		t.suspects[c] = held
+	}
+	return held
+}
+
+// heldByClient returns how many records the throttled consumers of a consumer's client hold.
+func (g *Group) heldByClient(m *consumer) (n int) {
+	t := &g.throttle
+	if t.consumers == nil {
+		t.consumers = make(map[client][]ConsumerID)
+		for id, other := range g.byID {
+			if !other.throttle.exempt {
+				t.consumers[other.client()] = append(t.consumers[other.client()], id)
+			}
+		}
+	}
+	for _, id := range t.consumers[m.client()] {
+		n += g.Held(id)
+	}
+	return n
+}
+
+// holds reports whether a consumer holds a record.
+func (w *Window) holds(id ConsumerID, offset int64) bool {
+	if w.Held(id) == 0 {
+		return false
+	}
+	_, _, ok := w.o.heldBy(w.o.lookup(id), offset)
+	return ok
+}
+
+// hasFailedRecords reports whether an available record may have a failure count.
+func (w *Window) hasFailedRecords() bool {
+	return w.o.returned > 0 || w.Unread() < w.o.failedBelow
+}
+
+// limits returns an available record with its limit on the records that the client holds,
+// and its limit on the size of a fetch.
+//
+// The log has the number of failures but not their cause, so a record that failed under an
+// earlier leader is suspect.
+func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
+	failed, released := w.failed[offset], false
+	if p, i := w.o.dir.find(offset), offset&pageMask; p != nil && p.back&(1<<i) != 0 {
+		failed = p.slots[i].failed
+		released = p.released&(1<<i) != 0
+	}
+	limit := w.o.policy.Limit.batchLimit(failed)
+	next = suspect{window: w, offset: offset, limit: limit}
+	if released || batch && limit > 1 {
+		next.limit = unlimited
+	}
+	if !batch {
+		return next, unlimited
+	}
+	return next, limit
+}
+
+// pause takes a consumer whose throttle is full out of its ring. Its credit then does not
+// count as demand.
+func (g *Group) pause(m *consumer) {
+	m.throttle.paused = true
+	g.throttle.paused = append(g.throttle.paused, m)
+	g.updateRing(m)
+}
+
+// resumePaused returns the paused consumers to their rings.
+func (g *Group) resumePaused() {
+	for _, m := range g.throttle.paused {
+		m.throttle.paused = false
+		g.updateRing(m)
+	}
+	g.throttle.paused = nil
+}

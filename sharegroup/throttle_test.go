@@ -1,0 +1,181 @@
+package sharegroup
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+)
+
+func deliveryLimit(redeliveries uint32) Policy {
+	return Policy{Limit: Limit{Enabled: true, Max: redeliveries}}
+}
+
+// pumped runs one Pump and returns all delivered runs.
+func pumped(g *Group) (runs []Run) {
+	outs, _ := g.Pump(0, 1<<20)
+	for _, out := range outs {
+		runs = append(runs, out.Runs...)
+	}
+	return runs
+}
+
+func leave(t *testing.T, g *Group, id ConsumerID) {
+	t.Helper()
+	if _, err := g.Leave(id, true); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// abandon makes a consumer take n records and leave.
+func abandon(t *testing.T, g *Group, n int) {
+	t.Helper()
+	id := join(t, g, Options{}, n)
+	pumped(g)
+	leave(t, g, id)
+}
+
+// failOver applies the pending settlement and starts the next term.
+func failOver(g *Group, w *Window, end int64) {
+	var s Settlement
+	if w.Take(&s) {
+		w.Apply(&s)
+	}
+	g.Lead(w.Partition(), w, w.Term()+1, end)
+}
+
+func TestBatchLimitHalvesWithEachFailure(t *testing.T) {
+	for _, c := range []struct {
+		max    uint32
+		failed uint16
+		want   int
+	}{
+		{0, 0, unlimited}, {1, 0, unlimited}, {1, 1, 1}, {4, 2, unlimited}, {4, 3, 2}, {4, 4, 1}, {4, 9, 1},
+		{20, 10, unlimited}, {20, 11, 512}, {20, 19, 2}, {20, 20, 1}, {1000, 900, unlimited},
+	} {
+		if got := deliveryLimit(c.max).Limit.batchLimit(c.failed); got != c.want {
+			t.Errorf("batch limit after %d of %d redeliveries = %d, want %d", c.failed, c.max, got, c.want)
+		}
+	}
+}
+
+// Workers die on one record. They take all that they can get before they settle any.
+func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
+	const end, poison = 200, 100
+	for _, limit := range []uint32{1, 2, 4, 20} {
+		for _, variant := range []string{"push", "fetch", "failover", "priorities"} {
+			t.Run(fmt.Sprint(variant, limit), func(t *testing.T) {
+				policy := deliveryLimit(limit)
+				if variant == "priorities" {
+					policy.Levels = 3
+				}
+				g := NewGroup(policy)
+				windows := []*Window{New(0), New(0)}
+				for i, w := range windows {
+					g.Lead(int32(i), w, 1, end)
+					w.Prioritize(end)
+					for offset, ok := w.Unranked(); ok; offset, ok = w.Unranked() {
+						w.Rank(int(offset % 3))
+					}
+				}
+				isPoison := func(r Run) bool { return r.Partition == 1 && r.First <= poison && poison <= r.Last }
+				accepted := 0
+				for workers := 0; g.Ready() > 0; workers++ {
+					if workers > int(limit)+1 {
+						t.Fatalf("%d records are left after %d workers, want none", g.Ready(), workers)
+					}
+					id := join(t, g, Options{Batch: variant == "fetch"}, 10*end)
+					for {
+						var held []Run
+						for range 2 { // a client that fetches ahead
+							g.BeginFetch(id)
+							held = append(held, pumped(g)...)
+						}
+						if len(held) == 0 || slices.ContainsFunc(held, isPoison) {
+							break
+						}
+						for _, r := range held {
+							accepted += mustSettle(t, windows[r.Partition], id, r.First, r.Last, Accept).Records
+						}
+					}
+					leave(t, g, id)
+					if variant == "failover" {
+						failOver(g, windows[0], end)
+						failOver(g, windows[1], end)
+					}
+				}
+				if accepted != 2*end-1 {
+					t.Errorf("%d records were accepted, want %d", accepted, 2*end-1)
+				}
+			})
+		}
+	}
+}
+
+func TestReleasedRecordsLimitOnlyFetches(t *testing.T) {
+	g, w := newGroup(t, deliveryLimit(1), 5)
+	a := join(t, g, Options{}, 3)
+	wantPump(t, g, 100, false, "0 1 2 ")
+	mustSettle(t, w, a, 0, 2, Fail)
+	b := join(t, g, Options{}, 3)
+	wantPump(t, g, 100, false, "0r 1r 2r ")
+	mustSettle(t, w, b, 1, 2, Release)
+	fetcher := join(t, g, Options{Batch: true}, 10)
+	for _, want := range []string{"1r ", "2r ", "3 4 "} {
+		g.BeginFetch(fetcher)
+		wantPump(t, g, 100, false, want)
+	}
+}
+
+func TestLastAttemptWaitsForEmptyConsumer(t *testing.T) {
+	g, w := newGroup(t, deliveryLimit(1), 4)
+	busy := join(t, g, Options{}, 1)
+	wantPump(t, g, 100, false, "0 ")
+	abandon(t, g, 1)
+	if err := g.Grant(busy, 10); err != nil {
+		t.Fatal(err)
+	}
+	wantPump(t, g, 100, false)
+	if got := g.Demand(); got != 0 {
+		t.Errorf("Demand of a throttled consumer = %d, want 0", got)
+	}
+	mustSettle(t, w, busy, 0, 0, Accept)
+	wantPump(t, g, 100, false, "1r ")
+	wantPump(t, g, 100, false)
+	mustSettle(t, w, busy, 1, 1, Accept)
+	wantPump(t, g, 100, false, "2 3 ")
+}
+
+func TestThrottleExemptions(t *testing.T) {
+	g, _ := newGroup(t, Policy{CountFailed: true}, 3)
+	for range 30 {
+		abandon(t, g, 3)
+	}
+	join(t, g, Options{}, 3)
+	wantPump(t, g, 100, false, "0r 1r 2r ")
+
+	g, _ = newGroup(t, deliveryLimit(1), 3)
+	abandon(t, g, 3)
+	join(t, g, Options{Unthrottled: true}, 3)
+	wantPump(t, g, 100, false, "0r 1r 2r ")
+}
+
+func TestReacquireIsThrottled(t *testing.T) {
+	g, _ := newGroup(t, deliveryLimit(1), 3)
+	abandon(t, g, 3)
+	id := join(t, g, Options{}, 10)
+	if first, second := g.Reacquire(id, 0, 0), g.Reacquire(id, 0, 1); !first || second {
+		t.Errorf("Reacquire of two last attempts = %v, %v; want true, false", first, second)
+	}
+	wantPump(t, g, 100, false)
+}
+
+func TestConsumersOfOneConnectionShareThrottle(t *testing.T) {
+	g, w := newGroup(t, deliveryLimit(1), 4)
+	abandon(t, g, 3)
+	a := join(t, g, Options{Connection: 1}, 10)
+	join(t, g, Options{Connection: 1}, 10)
+	join(t, g, Options{Connection: 2}, 1)
+	wantPump(t, g, 100, false, "0r ", "1r ")
+	mustSettle(t, w, a, 0, 0, Accept)
+	wantPump(t, g, 100, false, "2r ")
+}
