@@ -3,6 +3,7 @@ package topology
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -21,6 +22,7 @@ type Consumer struct {
 	kind     kernel.QueueType
 	location kernel.Location
 	receiver *countingReceiver // nil without a Receiver
+	prefetch atomic.Int64      // see SetPrefetch
 }
 
 // Join adds a consumer to a share group that the user may read. With opt.Create, a missing group
@@ -100,6 +102,7 @@ func (c *Client) prepareJoin(ctx context.Context, addr kernel.GroupAddress, opt 
 
 func (c *Client) join(ctx context.Context, at datagroup.Group, g shareGroup, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (*Consumer, error) {
 	m := &Consumer{client: c, address: g.Address, options: opt, kind: view.QueueType(g.topic, g.Group), location: g.topic.Location}
+	m.SetPrefetch(opt.Prefetch)
 	if to != nil {
 		m.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
 		if h, ok := to.(kernel.Holder); ok {
@@ -137,8 +140,15 @@ func (m *Consumer) Volatile() bool { return m.location.Process != 0 }
 // Address returns the address of the consumer's share group.
 func (m *Consumer) Address() kernel.GroupAddress { return m.address }
 
-// Options returns the options with which the consumer joined.
-func (m *Consumer) Options() kernel.ConsumerOptions { return m.options }
+// Options returns the options with which the consumer joined, and its current prefetch.
+func (m *Consumer) Options() kernel.ConsumerOptions {
+	opt := m.options
+	opt.Prefetch = int(m.prefetch.Load())
+	return opt
+}
+
+// SetPrefetch changes the prefetch that listings show. The caller enforces it with Credit.
+func (m *Consumer) SetPrefetch(n int) { m.prefetch.Store(int64(n)) }
 
 // Settle implements datagroup.Member.
 func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {

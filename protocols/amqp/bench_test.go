@@ -100,6 +100,7 @@ type nullMember struct{ settled int64 }
 
 func (m *nullMember) Type() kernel.QueueType { return kernel.Quorum }
 
+func (m *nullMember) SetPrefetch(int)                                      {}
 func (m *nullMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 func (m *nullMember) Credit(int) {}

@@ -42,6 +42,9 @@ type channel struct {
 	unacked   unacked
 	settled   uint64 // deliveries acked or rejected, for listings
 	confirmed uint64 // publishes acked or nacked, for listings
+
+	cancelsDeferred bool     // see deferCancels
+	deferredCancels []string // consumer tags
 }
 
 // openChannel handles channel.open.

@@ -42,7 +42,7 @@ type conn struct {
 	supportsAuthClose bool // capability authentication_failure_close
 	supportsCancel    bool // capability consumer_cancel_notify
 	supportsBlocked   bool // capability connection.blocked
-	channelPrefetch   bool // basic.qos always applies to the whole channel; see readClientProperties
+	updatesPrefetch   bool // basic.qos also changes running consumers; see readClientProperties
 	clientName        string
 	mechanism         string            // SASL mechanism
 	properties        []kernel.Argument // client properties

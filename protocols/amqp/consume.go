@@ -15,10 +15,6 @@ const (
 	creditBytes  = 1 << 20  // outstanding credit per connection, in estimated bytes
 	maxCredit    = 512      // outstanding credit per consumer, in messages
 	assumedBytes = 64 << 10 // initial message size estimate
-
-	// priorityBytes replaces assumedBytes for a consumer with a raised priority. It earns
-	// enough credit to keep the first burst from spilling over to other consumers.
-	priorityBytes = 2 << 10
 )
 
 // consumer is a member of a share group, created by basic.consume or basic.get. It
@@ -237,7 +233,13 @@ func (k *consumer) Deliver(batch []kernel.Delivery) {
 			k.markStarved()
 		}
 	}
+	settled := k.noAck && k.pooled
 	o.done(before)
+	if settled {
+		// As in RabbitMQ, a no-ack consumer waits while the global prefetch is full but
+		// does not fill it.
+		k.ch.pool.Put(len(batch))
+	}
 }
 
 // assignTag assigns the next delivery tag and tracks the delivery as unacked. The
@@ -273,10 +275,39 @@ func (k *consumer) Ended(reason error) {
 	if k.started && !k.stopped {
 		k.stop()
 		delete(k.ch.consumers, k.tag)
-		if c.supportsCancel && !o.closing && !o.ended {
-			o.buf = wire.AppendMethod(o.buf, k.ch.id, &wire.BasicCancel{ConsumerTag: k.tag, NoWait: true})
-		}
+		k.ch.appendCancel(k.tag)
 	}
+	o.done(before)
+}
+
+// appendCancel tells a client with the consumer_cancel_notify capability that a consumer
+// has ended. The caller holds out.mu.
+func (ch *channel) appendCancel(tag string) {
+	switch o := ch.c.out; {
+	case !ch.c.supportsCancel || o.closing || o.ended:
+	case ch.cancelsDeferred:
+		ch.deferredCancels = append(ch.deferredCancels, tag)
+	default:
+		o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicCancel{ConsumerTag: tag, NoWait: true})
+	}
+}
+
+// deferCancels holds back the channel's basic.cancel notifications until sendDeferredCancels.
+func (ch *channel) deferCancels() {
+	ch.c.out.mu.Lock()
+	defer ch.c.out.mu.Unlock()
+	ch.cancelsDeferred = true
+}
+
+func (ch *channel) sendDeferredCancels() {
+	o := ch.c.out
+	o.mu.Lock()
+	before := len(o.buf)
+	ch.cancelsDeferred = false
+	for _, tag := range ch.deferredCancels {
+		ch.appendCancel(tag)
+	}
+	ch.deferredCancels = nil
 	o.done(before)
 }
 
@@ -284,13 +315,36 @@ func (ch *channel) onQos(m *wire.BasicQos) error {
 	if m.PrefetchSize != 0 {
 		return exceptionf(wire.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
 	}
-	if m.Global || ch.c.channelPrefetch {
+	if m.Global {
 		ch.setGlobalPrefetch(int(m.PrefetchCount))
 	} else {
 		ch.prefetch = int(m.PrefetchCount)
+		if ch.c.updatesPrefetch {
+			ch.updatePrefetch()
+		}
 	}
 	ch.send(&wire.BasicQosOk{})
 	return nil
+}
+
+// updatePrefetch applies the channel's per-consumer prefetch to its running consumers.
+func (ch *channel) updatePrefetch() {
+	o := ch.c.out
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, k := range ch.consumers {
+		if k.noAck {
+			continue
+		}
+		k.prefetch = ch.prefetch
+		k.m.SetPrefetch(k.prefetch)
+		if excess := min(k.credit, k.credit+k.held-k.prefetch); k.prefetch > 0 && excess > 0 {
+			k.credit -= excess
+			k.m.Credit(-excess)
+		} else if n := k.grant(); n > 0 {
+			k.m.Credit(n)
+		}
+	}
 }
 
 // setGlobalPrefetch sets the prefetch shared by all current and future consumers of
@@ -308,7 +362,7 @@ func (ch *channel) setGlobalPrefetch(limit int) {
 	o.mu.Lock()
 	var all []*consumer
 	for _, k := range ch.consumers {
-		if !k.noAck {
+		if k != ch.reply { // direct replies ignore the prefetch, as in RabbitMQ
 			all = append(all, k)
 		}
 	}
@@ -346,12 +400,8 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if err := ch.consumerArguments(m.Arguments, name, &opt); err != nil {
 		return err
 	}
-	if opt.Priority > 0 {
-		k.avgBytes = priorityBytes
-	}
-	if !m.NoAck {
-		opt.SharedPrefetch, k.pooled = ch.pool, ch.pool != nil
-	}
+	opt.SharedPrefetch = ch.pool
+	k.pooled = ch.pool != nil
 	if err := ch.join(k, name, opt); err != nil {
 		return err
 	}
@@ -396,9 +446,7 @@ func (ch *channel) start(k *consumer) {
 	o.mu.Lock()
 	if k.ended { // the queue was deleted before the consumer started
 		before := len(o.buf)
-		if ch.c.supportsCancel {
-			o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicCancel{ConsumerTag: k.tag, NoWait: true})
-		}
+		ch.appendCancel(k.tag)
 		o.done(before)
 		return
 	}

@@ -375,6 +375,8 @@ func (m *fakeMember) Commit(_ context.Context, acks []kernel.Ack) error {
 	return nil
 }
 
+func (m *fakeMember) SetPrefetch(int) {}
+
 func (m *fakeMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 func (m *fakeMember) Credit(n int) {

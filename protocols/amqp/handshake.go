@@ -139,10 +139,10 @@ func (c *conn) readClientProperties(t wire.Table) {
 		c.clientName, _ = v.(string)
 	}
 	// Celery and Kombu use py-amqp. Unless the server calls itself RabbitMQ, they expect
-	// basic.qos to follow the specification, in which global=false limits the channel,
-	// running consumers included. A worker raises that limit for each task with an ETA.
+	// basic.qos with global=false to change running consumers too. A worker raises its
+	// prefetch for each task with an ETA.
 	product, _ := t.Get("product")
-	c.channelPrefetch = product == "py-amqp" && c.srv.cfg.Product != "RabbitMQ"
+	c.updatesPrefetch = product == "py-amqp"
 	v, _ := t.Get("capabilities")
 	caps, _ := v.(wire.Table)
 	flag := func(name string) bool {

@@ -142,6 +142,9 @@ func (ch *channel) onQueueDelete(m *wire.QueueDelete) error {
 		ch.respond(m.NoWait, &wire.QueueDeleteOk{})
 		return nil
 	}
+	// A client that closes the channel when its consumer is cancelled must get delete-ok first.
+	ch.deferCancels()
+	defer ch.sendDeferredCancels()
 	n, err := ch.c.client.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
 	if err != nil {
 		return ch.c.kernelException(err)

@@ -188,6 +188,7 @@ type client interface {
 type member interface {
 	Type() kernel.QueueType
 	Credit(n int)
+	SetPrefetch(n int)
 	SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int)
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	Commit(ctx context.Context, acks []kernel.Ack) error

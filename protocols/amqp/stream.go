@@ -61,7 +61,7 @@ func (ch *channel) checkReplay(k *consumer, replay *kernel.Replay, queue string)
 	case kind != kernel.Stream:
 	case k.noAck:
 		return ch.notOnStream("automatic acknowledgement", queue)
-	case k.prefetch == 0 && !(ch.c.channelPrefetch && k.pooled):
+	case k.prefetch == 0:
 		return exceptionf(wire.PreconditionFailed, "consumer prefetch count is not set for stream queue '%s' in vhost '%s'", queue, ch.c.vhost)
 	}
 	return nil
