@@ -449,6 +449,14 @@ func (h *history) settleDown() {
 		h.g.tick() // retries failed dead letters
 	}
 	h.quiet()
+	for _, s := range h.subs {
+		for s.group.dying && len(s.held) > 0 { // a last attempt is delivered alone
+			s.acceptAll()
+			h.quiet()
+			h.g.tick()
+			h.quiet()
+		}
+	}
 	h.check()
 	h.model.nothingLeft()
 	for _, s := range h.subs {
