@@ -131,14 +131,20 @@ type Topic struct {
 	Config     TopicConfig
 	Location   Location // the data group that stores it, or partition 0 if Spread is set
 	Internal   bool     // hidden from clients' listings
-	Auto       bool     // created by a subscription; deleted with its last group
+	Auto       bool     // created by a subscription, or left by a queue; deleted with its last group
 
 	// Spread holds the data group of each partition of a topic with placement=spread, and is
 	// nil for other topics. Such a topic has no share groups, which need a single leader.
 	Spread []uint32
-	// Log is set on a topic that a Kafka client created. A queue declared on it
-	// cannot shorten its retention, or delete it by expiring or auto-deleting.
+	// Log is set on a topic that was created as a topic, or kept as one when its queue was deleted.
+	// A queue declared on it cannot shorten its retention or delete it.
 	Log bool
+	// Fetched is set on a topic without Log once a Kafka consumer has read it or committed an
+	// offset in it. No consumer group reads a topic that has neither flag.
+	Fetched bool
+	// QueueDeleted is set once the topic has outlived a queue of its name. Later ones start at the
+	// end of the log.
+	QueueDeleted bool
 	// Isolated is set on a Plain topic whose creator was not allowed to subscribe
 	// to the MQTT topic of the same name. MQTT publishes do not reach it by name.
 	Isolated bool
@@ -146,7 +152,7 @@ type Topic struct {
 	// share group of the same name.
 	Queue *Queue
 	// ExpiresAt is set on a provisional topic, which a publish created before any declaration.
-	// The topic is deleted then unless it was declared or consumed.
+	// The topic is deleted then unless it was declared or read.
 	ExpiresAt time.Time
 }
 

@@ -111,6 +111,7 @@ async function scriptsStayInert() {
   await submit("Purge");
   await stat("Ready", 0);
   await button("Delete").click();
+  await page.getByText(/is deleted too, with all [1-9]\d* messages? in its log/).waitFor();
   await submit("Delete");
   await link("orders").waitFor();
   await link(script).waitFor({ state: "detached" });

@@ -135,9 +135,10 @@ func (b *Broker) startServices() {
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
 	})
+	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.host, Members: cfg.GroupMembers, Logger: b.log})
 	b.Topology = topology.New(topology.Config{
 		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
-		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions,
+		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
 		AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.live = live.New(live.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
@@ -153,7 +154,6 @@ func (b *Broker) startServices() {
 		Router: router, View: b.View, Controller: b.Controller, Host: b.host, Topology: b.Topology, Publish: b.Publish, Live: b.live,
 		Retained: b.Retained, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
-	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.host, Logger: b.log})
 	b.Status = status.New(status.Config{
 		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.host, Access: b.Manager, Publish: b.Publish, Retained: b.Retained,
 		Traffic: b.traffic, Clients: &b.clients,

@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/node"
@@ -38,6 +39,8 @@ type Config struct {
 	Limits Limits
 	Tables publish.Tables   // nil = records have no typed headers
 	Now    func() time.Time // nil = time.Now
+	// GroupMembers is consumergroup.Config.Members.
+	GroupMembers func(metadata []byte) []kernel.GroupMember
 }
 
 // Settings holds the operator's behaviour options.

@@ -22,6 +22,16 @@ func (c *Conn) CommitOffsets(epoch uint64, group string, offsets []consumergroup
 	if err != nil {
 		return err
 	}
+	err = c.markFetched(func(yield func(kernel.TopicID) bool) {
+		for _, o := range offsets {
+			if !yield(o.Topic) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
 	return c.b.ConsumerGroups.Commit(by, group, offsets)
 }
 

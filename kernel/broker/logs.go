@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"iter"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -39,10 +40,32 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 		_, leads := c.b.host.Leader(p.Location)
 		remote = remote || !leads
 	}
+	// A fetch does not depend on the catalog's leader. After a failure the next one tries again.
+	_ = c.markFetched(func(yield func(kernel.TopicID) bool) {
+		for i := range r.Parts {
+			if p := &r.Parts[i]; p.Err == nil && !yield(p.Topic) {
+				return
+			}
+		}
+	})
 	r.Revision = c.b.View.State().Revision()
 	if !remote || !leader.ReadReplica(ctx, r, c.b.Node.Replica) {
 		c.b.Groups.Fetch(ctx, r)
 	}
+}
+
+// markFetched is MarkFetched for the topics that need it, which are usually none.
+func (c *Conn) markFetched(topics iter.Seq[kernel.TopicID]) error {
+	var unmarked []kernel.TopicID
+	for id := range topics {
+		if t, ok := c.TopicByID(id); ok && topology.NeedsFetchMark(t) {
+			unmarked = append(unmarked, id)
+		}
+	}
+	if unmarked == nil {
+		return nil
+	}
+	return c.MarkFetched(unmarked)
 }
 
 // LogOffsets is datagroup.Client.Offsets with permission checks. It sets the locations.

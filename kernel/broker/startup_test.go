@@ -68,7 +68,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := c.DeleteQueue(soon(t), "gone", false, false); err != nil {
+	if err := c.DeleteTopic(soon(t), "gone"); err != nil {
 		t.Fatal(err)
 	}
 	shut(t, b)

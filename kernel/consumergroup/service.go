@@ -7,6 +7,7 @@ package consumergroup
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -25,7 +26,9 @@ type Config struct {
 	Router *rpc.Router
 	View   *view.View
 	Host   *leader.Host
-	Logger zerolog.Logger
+	// Members decodes a group's metadata. If it is nil, groups have no known assignments.
+	Members func(metadata []byte) []kernel.GroupMember
+	Logger  zerolog.Logger
 }
 
 // Service is a node's access to consumer groups. It is safe for concurrent use.
@@ -124,6 +127,26 @@ type Group struct {
 // empty selects one group.
 func (s *Service) List(ctx context.Context, tenant, name string) ([]Group, error) {
 	return s.list(ctx, tenant, &pb.ListRequest{Group: []byte(name), Metadata: true})
+}
+
+// Reads reports whether any group has an offset in a topic, or a member that is assigned one of
+// its partitions.
+func (s *Service) Reads(ctx context.Context, t *kernel.Topic) (bool, error) {
+	groups, err := s.List(ctx, t.Tenant, "")
+	for _, g := range groups {
+		if slices.ContainsFunc(g.Offsets, func(o Offset) bool { return o.Topic == t.ID }) {
+			return true, nil
+		}
+		if g.Metadata == nil || s.cfg.Members == nil {
+			continue
+		}
+		for _, m := range s.cfg.Members(g.Metadata) {
+			if len(m.Assignment[t.Name]) > 0 {
+				return true, nil
+			}
+		}
+	}
+	return false, err
 }
 
 // Offsets returns a group's committed offsets, by topic ID and partition.

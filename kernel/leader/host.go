@@ -48,6 +48,8 @@ type Host struct {
 	workers sync.WaitGroup
 	corrupt corruptRanges
 
+	deletionLog zerolog.Logger // rate-limited
+
 	hasPeers, hasLease func(*placement.Group) bool // tests replace them
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
@@ -81,6 +83,7 @@ func NewHost(cfg Config) *Host {
 		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
+	h.deletionLog = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: maxDeletionLogs, Period: time.Minute})
 	h.unwatch = cfg.View.Watch(h.observe)
 	h.revision.CompareAndSwap(0, cfg.View.Revision())
 	return h

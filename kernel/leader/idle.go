@@ -46,6 +46,8 @@ const (
 	// deadLetterWait bounds how long a deletion waits for pending dead letters. It is shorter than
 	// rpc.Timeout so that the deletion can still succeed.
 	deadLetterWait = 15 * time.Second
+	// maxDeletionLogs limits the warnings per minute about deletions that clients configured.
+	maxDeletionLogs = 100
 )
 
 // idleState decides when a share group is deleted. Leader.mu guards it.
@@ -205,12 +207,34 @@ func (l *Leader) delete(g *shareGroup, why Reason) error {
 	if why != Provisional && why != Unsubscribed { // the hook may keep those
 		l.flushDeadLetters(g.id, g.addr)
 	}
+	counts := l.count(g)
 	ctx, cancel := context.WithTimeout(l.ctx, rpc.Timeout)
 	defer cancel()
 	if err := l.host.onIdle(ctx, g.addr, g.created, why); err != nil {
 		return err
 	}
+	if _, spec := l.spec(g); spec == nil {
+		l.logDeletion(g, why, counts.Ready+counts.Held)
+	}
 	return l.Sync(ctx, g.topic, l.host.cfg.View.Revision())
+}
+
+// logDeletion logs an automatic deletion that discarded messages. The store counts them.
+func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
+	if messages == 0 || why == Deleted {
+		return
+	}
+	log := &l.host.deletionLog
+	cause := "it is auto-delete and lost its last consumer, or x-expires elapsed"
+	switch why {
+	case Unsubscribed:
+		cause = "its last subscription ended"
+	case Provisional:
+		log = &l.host.cfg.Logger // no client asked for it, so none is omitted
+		cause = "a publish created it, and no client declared or read it in time"
+	}
+	log.Warn().Str("vhost", g.addr.Tenant).Str("queue", view.QueueName(g.addr)).Int64("messages", messages).
+		Msg("deleted a queue and discarded its messages: " + cause)
 }
 
 // mark sets a flag in the store with set, unless it is set already. It waits for as long as the

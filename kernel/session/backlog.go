@@ -81,6 +81,32 @@ func (m *manager) limitBacklog(id kernel.TopicID, groups []placement.GroupInfo, 
 	return []placement.KV{encode(marksKey(id), &sessionpb.Marks{Marks: append(marks, mark)})}, err
 }
 
+// logExpiredBacklog logs the messages that an expired session has not received. The store counts
+// them when it deletes the session's groups.
+func (r *record) logExpiredBacklog() {
+	if r.Expiry == 0 { // the client asked for the session to end with its connection
+		return
+	}
+	subs, _ := r.subscriptions() // remove reports the error
+	state := r.m.cfg.View.State()
+	var messages int64
+	for _, sub := range r.shareGroups(subs) {
+		addr := sub.Address
+		topic, ok := state.Topic(addr.Tenant, addr.Kind, addr.Topic)
+		if !ok || !addr.IsSession() {
+			continue
+		}
+		if g, ok := r.m.store.GroupByName(topic.ID, addr.Group); ok {
+			ready, held, _, _, _ := r.m.store.Stats(g.ID)
+			messages += ready + held
+		}
+	}
+	if messages > 0 {
+		r.m.limitLog.Warn().Str("vhost", r.tenant).Str("session", r.clientID).Int64("messages", messages).
+			Msg("deleted an expired MQTT session and discarded its messages")
+	}
+}
+
 // trim drops a session's messages below the given offsets.
 func (m *manager) trim(g placement.GroupInfo, cuts map[placement.PartitionID]int64) error {
 	n, err := m.store.PurgeBelow(m.ctx, g.ID, cuts)

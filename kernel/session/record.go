@@ -130,7 +130,10 @@ func (r *record) advance() {
 	now := r.m.cfg.Now().UnixMilli()
 	switch {
 	case r.Attachment != nil || !r.exists():
-	case ownerDeleted, r.ExpiresAt != 0 && r.ExpiresAt <= now:
+	case ownerDeleted:
+		r.end()
+	case r.ExpiresAt != 0 && r.ExpiresAt <= now:
+		r.logExpiredBacklog()
 		r.end()
 	case r.WillAt <= now:
 		r.enqueueWill()

@@ -31,6 +31,7 @@ func (s *Service) changeContext() (context.Context, context.CancelFunc) {
 // change is a transaction within one tenant.
 type change struct {
 	s       *Service
+	ctx     context.Context
 	tx      *controller.Tx
 	tenant  *view.Tenant
 	state   *catalog.State // tx.State with the operations added so far
@@ -44,7 +45,7 @@ func (s *Service) update(ctx context.Context, tenant *view.Tenant, fn func(*chan
 	defer func() { s.placer.release(ch.created) }()
 	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
 		s.placer.release(ch.created)
-		ch = change{s: s, tx: tx, tenant: tenant, state: tx.State}
+		ch = change{s: s, ctx: ctx, tx: tx, tenant: tenant, state: tx.State}
 		tx.RLock(tenant.Name())
 		if tenant.Dropped() {
 			return NoTenant(tenant.Name())

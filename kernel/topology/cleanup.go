@@ -125,9 +125,9 @@ func (s *Service) clean() (err error) {
 }
 
 // abandoned reports whether a topic was left behind by a process that ended: an automatic topic
-// without groups, or an exclusive queue that was declared on a topic in a data group.
+// without readers, or an exclusive queue that was declared on a topic in a data group.
 func abandoned(s *catalog.State, t *kernel.Topic) bool {
-	return unread(s, t) || t.Queue != nil && t.Queue.Exclusive && s.ProcessEnded(t.Queue.Owner.Process())
+	return unread(s, t) && !t.Fetched || t.Queue != nil && t.Queue.Exclusive && s.ProcessEnded(t.Queue.Owner.Process())
 }
 
 // updateEach calls fn for each item, in transactions of batchSize items.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -48,6 +49,30 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 		}
 		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
 		next.Configure(config)
+		return &next, nil
+	})
+}
+
+// UpdateTopic makes an existing topic permanent, as if CreateTopic had created it, and sets its
+// retention.ms unless retentionMs is nil. It needs configure permission. Errors:
+// CodeAccessRefused, CodeNotFound, CodeInvalid.
+func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
+	return c.changeTopic(name, "topic.configure", func(t *kernel.Topic) (*kernel.Topic, error) {
+		next := keptAsLog(t)
+		next.Log = true
+		if retentionMs != nil {
+			config, err := t.Config.With([]kernel.ConfigChange{{Name: kernel.RetentionMs, Value: strconv.FormatInt(*retentionMs, 10)}})
+			if err != nil {
+				return nil, err
+			}
+			// The setting may have this value already, while a queue declaration has extended the age.
+			next.Config = maps.Clone(t.Config)
+			delete(next.Config, kernel.RetentionMs)
+			next.Configure(config)
+		}
+		if t.Log && next.Retention == t.Retention && maps.Equal(next.Config, t.Config) {
+			return nil, nil
+		}
 		return &next, nil
 	})
 }

@@ -86,7 +86,7 @@ func (c *Client) prepareJoin(ctx context.Context, addr kernel.GroupAddress, opt 
 		}
 		g, ok := findGroup(ch.state, addr)
 		if g.topic != nil {
-			ch.keep(g.topic)
+			ch.keep(g.topic.ID)
 		}
 		if ok || !create {
 			return nil

@@ -168,7 +168,8 @@ func (c *Client) queue(q *QueueSpec) *kernel.Queue {
 }
 
 // adoptTopic declares a queue on a topic that a publish, a Kafka client or a subscription
-// created. The topic keeps its records, and a missing own group starts at the first one.
+// created. The topic keeps its records, and a missing own group starts at the first one,
+// unless an earlier queue of that name was deleted.
 func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if t.Internal {
 		return locked(t.Tenant, q.Name)
@@ -185,7 +186,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	next := *t
 	next.Queue, next.ExpiresAt, next.Auto = c.queue(q), time.Time{}, false
 	if t.Auto {
-		next.Retention = kernel.RetainDay
+		next.Retention = policy.LongerRetention(t.Retention, kernel.RetainDay)
 	}
 	if q.Retention != nil {
 		next.Retention = *q.Retention

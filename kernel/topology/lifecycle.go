@@ -8,15 +8,12 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// provisionalTTL is how long a queue created by a publish lasts unless it is declared or consumed.
+// provisionalTTL is how long a queue created by a publish lasts unless it is declared or read.
 const provisionalTTL = 24 * time.Hour
 
 // newTopicID draws a UUID (version 4).
@@ -112,12 +109,16 @@ func (ch *change) checkDisk(t *kernel.Topic) error {
 	return nil
 }
 
-// createGroup adds a share group to an existing topic.
+// createGroup adds a share group to an existing topic, which makes a provisional topic permanent.
 func (ch *change) createGroup(t *kernel.Topic, g catalog.Group) error {
 	if err := cmp.Or(checkShareable(t), ch.checkDisk(t)); err != nil {
 		return err
 	}
+	ch.keep(t.ID)
 	g.Topic = t.ID
+	if g.Address.IsOwn() && t.QueueDeleted {
+		g.FromStart = false // the earlier records went with the deleted queue
+	}
 	ch.add(catalog.PutGroup{Group: g})
 	return nil
 }
@@ -148,9 +149,9 @@ func checkTopicName(addr kernel.GroupAddress) error {
 	return kernel.CheckNewName("topic", addr.Topic)
 }
 
-// keep makes a provisional topic permanent, because it got a consumer.
-func (ch *change) keep(t *kernel.Topic) {
-	if !t.ExpiresAt.IsZero() {
+// keep makes a provisional topic permanent, because it got a reader.
+func (ch *change) keep(id kernel.TopicID) {
+	if t, ok := ch.state.TopicByID(id); ok && !t.ExpiresAt.IsZero() {
 		ch.lock(lockTopic, t.Name)
 		next := *t
 		next.ExpiresAt = time.Time{}
@@ -163,94 +164,6 @@ func (ch *change) current(g shareGroup) (shareGroup, bool) {
 	ch.lock(lockTopic, g.Address.Topic)
 	now, ok := findGroup(ch.state, g.Address)
 	return now, ok && now.Created == g.Created
-}
-
-// dropGroup deletes a share group, and an automatic topic that has no other.
-func (ch *change) dropGroup(g shareGroup) {
-	ch.add(catalog.DropGroup{Topic: g.Topic, Group: g.Address.Group})
-	ch.dropIfUnread(g.Topic)
-}
-
-// unread reports whether t is an automatic topic without groups.
-func unread(s *catalog.State, t *kernel.Topic) bool {
-	return t.Auto && t.Queue == nil && s.GroupCount(t.ID) == 0
-}
-
-// dropIfUnread deletes an automatic topic that has no groups left.
-func (ch *change) dropIfUnread(id kernel.TopicID) {
-	if t, ok := ch.state.TopicByID(id); ok && unread(ch.state, t) {
-		ch.lock(lockTopic, t.Name)
-		ch.add(catalog.DropTopic{ID: id})
-	}
-}
-
-// dropQueue deletes a queue's group and bindings. The topic is deleted with its last group,
-// unless keepLog is set and a Kafka client created it.
-func (ch *change) dropQueue(g shareGroup, keepLog bool) {
-	if g.Address.IsOwn() && (g.topic.Queue != nil || !g.Auto && g.Owner) {
-		next := *g.topic
-		next.Queue, next.ExpiresAt, next.Auto = nil, time.Time{}, !(keepLog && next.Log)
-		if next.Auto && ch.state.GroupCount(next.ID) == 1 {
-			ch.add(catalog.DropTopic{ID: next.ID})
-			return
-		}
-		ops := []catalog.Op{catalog.PutTopic{Topic: next}}
-		ch.state.BindingsTo(next.Tenant, next.Name, false, func(b *catalog.Binding) { ops = append(ops, catalog.DropBinding{Binding: *b}) })
-		ch.add(ops...)
-	}
-	ch.dropGroup(g)
-}
-
-// closeGroup prepares the deletion of a share group at its leader; see datagrouppb.Group.
-func (s *Service) closeGroup(ctx context.Context, g shareGroup, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
-	resp, err := s.ops(g).Close(ctx, &datagrouppb.CloseRequest{Group: g.ref(), IfUnused: ifUnused, IfEmpty: ifEmpty})
-	return resp, closedIfMissing(err)
-}
-
-// flushDeadLetters waits for the pending dead letters of a share group that is about to be
-// deleted. A group that is closed already has none.
-func (s *Service) flushDeadLetters(ctx context.Context, g shareGroup) error {
-	if l := s.view.Limits(g.topic, g.Group); l == nil || !l.DeadLetter {
-		return nil
-	}
-	if _, err := s.closeGroup(ctx, g, false, false); err != errClosed {
-		return err
-	}
-	return nil
-}
-
-// deleteIdle deletes a share group that its leader has closed.
-func (s *Service) deleteIdle(ctx context.Context, addr kernel.GroupAddress, created uint64, why leader.Reason) error {
-	tenant, ok := s.view.Tenant(addr.Tenant)
-	if !ok {
-		return nil
-	}
-	return s.update(ctx, tenant, func(ch *change) error {
-		ch.lock(lockTopic, addr.Topic)
-		g, ok := findGroup(ch.state, addr)
-		switch {
-		case !ok || g.Created != created:
-		case why == leader.Provisional:
-			if !g.topic.ExpiresAt.IsZero() {
-				ch.dropQueue(g, true)
-			}
-		case why == leader.Unsubscribed:
-			if g.unsubscribed(ch.state) {
-				ch.dropGroup(g)
-			}
-		default:
-			if addr.IsOwn() && (g.topic.Queue != nil || why == leader.Deleted) {
-				ch.addTombstone(addr.Topic)
-			}
-			ch.dropQueue(g, why == leader.Unused)
-		}
-		return nil
-	})
-}
-
-// unsubscribed reports whether g was created by a subscription and has no holder left.
-func (g shareGroup) unsubscribed(s *catalog.State) bool {
-	return g.Auto && view.Declaration(g.topic, g.Group) == nil && s.Holders(g.Topic, g.Address.Group) == 0
 }
 
 // Provision creates the missing queue of a default-exchange publish, if the settings allow it.
@@ -292,5 +205,24 @@ func (c *Client) KeepAsLog(name string) error {
 			ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
 		}
 		return nil
+	})
+}
+
+// NeedsFetchMark reports whether MarkFetched would change t.
+func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched }
+
+// MarkFetched sets kernel.Topic.Fetched on topics that a Kafka consumer reads, and makes
+// provisional ones permanent. It ignores missing topics. The caller checks permissions.
+func (c *Client) MarkFetched(ids []kernel.TopicID) error {
+	ctx, cancel := context.WithTimeout(c.s.ctx, syncTimeout)
+	defer cancel()
+	return updateEach(ctx, c.s, c.tenant, ids, func(ch *change, id kernel.TopicID) {
+		if t, ok := ch.state.TopicByID(id); ok && NeedsFetchMark(t) {
+			ch.lock(lockTopic, t.Name)
+			next := *t
+			next.Fetched = true
+			next.ExpiresAt = time.Time{}
+			ch.add(catalog.PutTopic{Topic: next})
+		}
 	})
 }

@@ -84,8 +84,9 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.GroupAd
 	return QueueInfo{Name: name, Type: view.QueueType(g.topic, g.Group), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
 }
 
-// DeleteQueue deletes a queue and returns the number of its ready records. A missing queue is
-// not an error. ifUnused and ifEmpty fail with CodePrecondition.
+// DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
+// see Service.PreviewDeletion. A missing queue is not an error. ifUnused and ifEmpty fail with
+// CodePrecondition.
 func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty bool) (ready int64, err error) {
 	addr, err := c.Address(name)
 	if err = cmp.Or(err, c.Allow(kernel.Configure, KindQueue, name)); err != nil {
@@ -113,7 +114,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 			if addr.IsOwn() {
 				ch.addTombstone(addr.Topic)
 			}
-			ch.dropQueue(g, false)
+			ch.dropQueue(g)
 		})
 		if ownedBy(g.topic, c.id) {
 			return err // not audited: an exclusive queue is private and often serves a single request

@@ -106,7 +106,6 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 			return err
 		}
 		if created = !exists; created {
-			ch.keep(t)
 			return ch.createGroup(t, catalog.Group{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
 		}
 		next := *old

@@ -34,6 +34,8 @@ type Config struct {
 	Discards   *kernel.Discards
 	// Standalone reports whether the node is the only member of its cluster.
 	Standalone func() bool
+	// HasConsumerGroup reports whether a Kafka consumer group reads a topic.
+	HasConsumerGroup func(context.Context, *kernel.Topic) (bool, error)
 	// AutoCreateTopics lets Kafka clients create topics on first use, with
 	// AutoCreatePartitions partitions.
 	AutoCreateTopics     bool
@@ -52,7 +54,7 @@ type Limits struct {
 	// Partitions of one topic: MaxPartitions.
 	Partitions int
 	// Provisional limits the queues that a publish created and that were neither declared nor
-	// consumed yet: 1,000.
+	// read yet: 1,000.
 	Provisional int
 	// Routes limits the topic routes, each of which has a goroutine and buffers: 1,000.
 	Routes int

@@ -82,7 +82,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		}
 		g, ok := findGroup(ch.state, addr)
 		if keep {
-			ch.keep(g.topic)
+			ch.keep(g.topic.ID)
 		}
 		switch {
 		case !ok && ch.state.GroupCount(spec.Topic) >= maxKafkaShareGroups:
@@ -279,6 +279,6 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 			return inUse(resp.Counts)
 		}
 		// The group may have been declared as a queue just before it was closed.
-		return c.Audited("group.delete", addr.String(), c.s.drop(ctx, c.tenant, g, func(ch *change, g shareGroup) { ch.dropQueue(g, true) }))
+		return c.Audited("group.delete", addr.String(), c.s.drop(ctx, c.tenant, g, (*change).dropQueue))
 	})
 }

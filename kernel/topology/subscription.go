@@ -73,7 +73,7 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 	if addr.IsSession() {
 		return nil
 	}
-	ch.keep(g.topic)
+	ch.keep(g.Topic)
 	if !ch.state.Holds(g.Topic, addr.Group, holder) {
 		ch.add(catalog.PutHolder{Topic: g.Topic, Group: addr.Group, Holder: holder})
 	}

@@ -190,7 +190,7 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 	m := &pb.Topic{
 		Id: v.ID[:], Tenant: []byte(v.Tenant), Name: []byte(v.Name), Kind: uint32(v.Kind), Partitions: v.Partitions,
 		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated,
-		Queue:     encodeQueue(v.Queue),
+		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted,
 		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread,
 	}
 	if !v.ExpiresAt.IsZero() {
@@ -206,7 +206,7 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 	v := kernel.Topic{
 		ID: kernelpb.TopicID(m.Id), Tenant: string(m.Tenant), Name: string(m.Name), Kind: kernel.TopicKind(m.Kind),
 		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
-		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue),
+		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted,
 		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
 	}
 	if m.ExpiresAt != 0 {

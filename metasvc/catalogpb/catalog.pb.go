@@ -1161,6 +1161,8 @@ type Topic struct {
 	Queue         *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
 	ExpiresAt     int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
 	Spread        []uint32               `protobuf:"varint,16,rep,packed,name=spread,proto3" json:"spread,omitempty"`                 // the data group of each partition; empty if all are in data_group
+	Fetched       bool                   `protobuf:"varint,20,opt,name=fetched,proto3" json:"fetched,omitempty"`
+	QueueDeleted  bool                   `protobuf:"varint,21,opt,name=queue_deleted,json=queueDeleted,proto3" json:"queue_deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1305,6 +1307,20 @@ func (x *Topic) GetSpread() []uint32 {
 		return x.Spread
 	}
 	return nil
+}
+
+func (x *Topic) GetFetched() bool {
+	if x != nil {
+		return x.Fetched
+	}
+	return false
+}
+
+func (x *Topic) GetQueueDeleted() bool {
+	if x != nil {
+		return x.QueueDeleted
+	}
+	return false
 }
 
 type Retention struct {
@@ -2696,7 +2712,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vto_exchange\x18\x04 \x01(\bR\n" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
-	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xdd\x03\n" +
+	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\x9c\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -2718,7 +2734,9 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x05queue\x18\x0e \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12\x1d\n" +
 	"\n" +
 	"expires_at\x18\x0f \x01(\x03R\texpiresAt\x12\x16\n" +
-	"\x06spread\x18\x10 \x03(\rR\x06spread\"\x7f\n" +
+	"\x06spread\x18\x10 \x03(\rR\x06spread\x12\x18\n" +
+	"\afetched\x18\x14 \x01(\bR\afetched\x12#\n" +
+	"\rqueue_deleted\x18\x15 \x01(\bR\fqueueDeleted\"\x7f\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +

@@ -193,6 +193,38 @@ func deleteQueue(c *call) error {
 	return c.noContent()
 }
 
+// queueDeletion describes what deleting a queue would remove.
+type queueDeletion struct {
+	Topic        string `json:"topic"`
+	DeletesTopic bool   `json:"deletes_topic"`
+	Bindings     int    `json:"bindings"`     // those that are deleted
+	LogMessages  int64  `json:"log_messages"` // in the topic, including acknowledged ones
+	Messages     int64  `json:"messages"`     // ready and unacknowledged
+	Consumers    int    `json:"consumers"`
+}
+
+// previewQueueDeletion is GET /api/queues/{vhost}/{name}/deletion.
+func previewQueueDeletion(c *call) error {
+	q, err := c.queue()
+	if err != nil {
+		return err
+	}
+	q = c.measure([]status.Group{q}, nil)[0]
+	t := c.measureTopics([]status.Topic{{Topic: q.Topic}})[0]
+	if q.Stats == nil || t.Stats == nil {
+		return kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
+	}
+	deletes := c.s.topology.PreviewDeletion(c.r.Context(), q.Address)
+	d := queueDeletion{
+		Topic: t.Name, DeletesTopic: deletes.Topic, LogMessages: t.Length(),
+		Messages: q.Count(statuspb.Ready) + q.Count(statuspb.Unacked), Consumers: int(q.Stats.ConsumerCount),
+	}
+	if deletes.Bindings && t.Kind == kernel.Plain {
+		d.Bindings = len(c.bindingsTo(t.Tenant, t.Name)) - 1 // without that of the default exchange
+	}
+	return writeObject(c, d)
+}
+
 // purgeQueue is DELETE /api/queues/{vhost}/{name}/contents.
 func purgeQueue(c *call) error {
 	if _, err := c.queue(); err != nil {

@@ -121,14 +121,15 @@ func getTopic(c *call) error {
 	return errNotFound
 }
 
-// putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or checks that the
-// existing one has the requested number of partitions, and the placement if one is given.
+// putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or sets the retention of an
+// existing one. Partitions and placement cannot be changed, and must match if they are given.
+// With "If-None-Match: *" it only creates.
 func putTopic(c *call) error {
-	body := struct {
-		Partitions flexInt `json:"partitions"`
-		Retention  *int64  `json:"retention_ms"`
-		Placement  string  `json:"placement"`
-	}{Partitions: 1}
+	var body struct {
+		Partitions *flexInt `json:"partitions"`
+		Retention  *int64   `json:"retention_ms"`
+		Placement  string   `json:"placement"`
+	}
 	if err := c.read(&body); err != nil {
 		return err
 	}
@@ -139,7 +140,10 @@ func putTopic(c *call) error {
 		}
 		keep = kernel.RetainMillis(*r)
 	}
-	spec := topology.TopicSpec{Name: c.args[1], Partitions: partitions(body.Partitions), Retention: keep}
+	spec := topology.TopicSpec{Name: c.args[1], Partitions: 1, Retention: keep}
+	if body.Partitions != nil {
+		spec.Partitions = partitions(*body.Partitions)
+	}
 	if body.Placement != "" {
 		var err error
 		if spec.Config, err = spec.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: body.Placement}}); err != nil {
@@ -149,7 +153,7 @@ func putTopic(c *call) error {
 	created := true
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.CreateTopic(c.r.Context(), spec)
-		if kernel.CodeOf(err) != kernel.CodeExists {
+		if kernel.CodeOf(err) != kernel.CodeExists || c.r.Header.Get("If-None-Match") == "*" {
 			return err
 		}
 		created = false
@@ -157,14 +161,17 @@ func putTopic(c *call) error {
 		if !ok {
 			return errNotFound
 		}
-		if t.Partitions != partitions(body.Partitions) {
+		if body.Partitions != nil && t.Partitions != spec.Partitions {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", c.args[1], "topic '%s' has %s partitions",
 				c.args[1], strconv.Itoa(int(t.Partitions)))
 		}
 		if body.Placement != "" && t.Config.Spreads() != spec.Config.Spreads() {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s", t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
 		}
-		return nil
+		if !topology.IsLog(t.Topic) {
+			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is a non-durable or exclusive queue", t.Name)
+		}
+		return conn.UpdateTopic(t.Name, body.Retention)
 	})
 	if err != nil {
 		return err

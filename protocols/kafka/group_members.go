@@ -15,7 +15,9 @@ func GroupMembers(metadata []byte) (members []kernel.GroupMember) {
 		var a kmsg.ConsumerMemberAssignment
 		if protocolType == "consumer" && a.ReadFrom(assignment) == nil { // other types, such as "connect", have other formats
 			for _, t := range a.Topics {
-				m.Assignment[t.Topic] = t.Partitions
+				if name, ok := topicName(t.Topic); ok {
+					m.Assignment[name] = t.Partitions
+				}
 			}
 		}
 		members = append(members, m)

@@ -39,7 +39,7 @@ func (a *app) declareQueue() *cobra.Command {
 
 func (a *app) deleteQueue() *cobra.Command {
 	var unused, empty bool
-	cmd := a.verb("delete NAME", "Delete a queue", 1, 1, func(c *client, args []string) error {
+	cmd := a.verb("delete NAME", "Delete a queue, and its topic unless that is in use as a topic", 1, 1, func(c *client, args []string) error {
 		var q []string
 		if unused {
 			q = append(q, "if-unused=true")

@@ -11,7 +11,7 @@ import (
 func (a *app) topicCommand() *cobra.Command {
 	var partitions int
 	var retention, placement string
-	create := a.verb("create NAME", "Create a topic", 1, 1, func(c *client, args []string) error {
+	create := a.verb("create NAME", "Create a topic, or set the retention of an existing one", 1, 1, func(c *client, args []string) error {
 		body := map[string]any{"partitions": partitions}
 		if placement != "" {
 			body["placement"] = placement

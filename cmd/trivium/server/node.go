@@ -81,7 +81,8 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Limits:  n.limits(memory),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
 		Registerer: n.registry, Cluster: n.cluster(loaded.MultiNode()), Settings: c.Settings(), Tables: amqp.Tables{},
-		Admin: access.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
+		Admin:        access.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
+		GroupMembers: kafka.GroupMembers,
 	})
 	if err != nil {
 		return n, Classify(err)

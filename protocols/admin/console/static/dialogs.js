@@ -18,7 +18,8 @@ export function notify(text) {
 /**
  * Opens a form: {title, text, fields, action, danger, submit}. Each field is {name, label, type, value, options, help,
  * required, when(values)}, where type is an input type, "textarea" or "json". submit(values) returns the
- * notification to show. If it throws, the form stays open and shows the error.
+ * notification to show. If it throws, the form stays open and shows the error. text may be a function that returns a
+ * promise of the text; the action is disabled until it has settled.
  */
 export function openForm(form) {
   dialog.set(form);
@@ -72,6 +73,11 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
   const [values, setValues] = useState(() => Object.fromEntries(fields.map((f) => [f.name, f.value ?? Object.keys(f.options ?? {})[0] ?? ""])));
   const [status, setStatus] = useState({});
   useLayoutEffect(() => element.current.showModal(), []);
+  const [loaded, setLoaded] = useState(null);
+  const loads = typeof text === "function";
+  useLayoutEffect(() => {
+    if (loads) text().then(setLoaded, (error) => setLoaded(`Failed to find out what would be lost: ${error.message}`));
+  }, []);
   const shown = fields.filter((field) => field.when?.(values) ?? true);
 
   async function onSubmit(event) {
@@ -91,13 +97,13 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
     <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => dialog.set(null)}>
       <form class="stack" onSubmit=${onSubmit}>
         <h2 id="dialog-title">${title}</h2>
-        ${text && html`<p>${text}</p>`}
+        ${text && html`<p>${loads ? loaded ?? "Checking what would be lost…" : text}</p>`}
         ${shown.map((field) => html`
           <${Field} key=${field.name} field=${field} value=${values[field.name]} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`)}
         ${status.error && html`<${Alert}>${status.error.message}<//>`}
         <div class="actions">
           <${Button} onClick=${() => element.current.close()}>Cancel<//>
-          <${Button} type="submit" variant=${danger ? "danger" : "primary"} disabled=${status.busy}>${action}<//>
+          <${Button} type="submit" variant=${danger ? "danger" : "primary"} disabled=${status.busy || (loads && !loaded)}>${action}<//>
         </div>
       </form>
     </dialog>`;

@@ -194,7 +194,8 @@ export function Exchange({ args: [vhost, name] }) {
   const result = useApi(url);
   const remove = () => confirm({
     title: `Delete ${name}?`,
-    text: "Its bindings are deleted too, and publishing to it will fail.",
+    text: "Its bindings are deleted too, and publishing to it will fail."
+      + (result.data.type === "x-delayed-message" ? " The delayed messages that wait in it are discarded." : ""),
     action: "Delete",
     done: `Deleted ${name}.`,
     run: () => request("DELETE", url).then(() => navigate("exchanges")),

@@ -179,7 +179,7 @@ function LogPage({ vhost, name, kind, parent }) {
   const actions = log && html`
     ${log.kind === "plain" && html`<${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//>`}
     ${hasDepth && html`<${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//>`}
-    ${(queue || log.kind === "plain") && html`<${Button} icon="trash" onClick=${() => (queue ? deleteQueue({ ...queue, messages: ready + unacked }, true) : deleteTopic(log, true))}>Delete<//>`}`;
+    ${(queue || log.kind === "plain") && html`<${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//>`}`;
   const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>
     ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">leader ${log.leader}<//>`}`;
   return html`

@@ -21,6 +21,7 @@ function deleteSession(s) {
   confirm({
     title: `Delete the session of ${s.client_id}?`,
     text: `Its ${plural(s.subscriptions, "subscription")} and ${plural(s.messages_ready + s.messages_unacknowledged, "stored message")} will be deleted.`
+      + " A shared subscription that has no other subscriber is deleted with its messages, unless it was declared as a queue."
       + (s.connected ? " The client is disconnected." : ""),
     action: "Delete",
     done: "Deleted the session.",

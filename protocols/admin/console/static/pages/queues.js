@@ -36,13 +36,23 @@ export function purgeQueue({ vhost, name, messages_ready }) {
   });
 }
 
-export function deleteQueue({ vhost, name, messages, consumers }, leavePage) {
+/** Says what the deletion of a queue removes, from the response of GET queues/{vhost}/{name}/deletion. */
+function describeQueueDeletion({ topic, deletes_topic, bindings, log_messages, messages, consumers }) {
+  const queue = `The queue is deleted with ${plural(messages, "waiting or unacknowledged message")}, ${plural(consumers, "consumer")} and ${plural(bindings, "binding")}.`;
+  const log = deletes_topic
+    ? `Topic ${topic} is deleted too, with all ${plural(log_messages, "message")} in its log, acknowledged or not.`
+    : `Topic ${topic} stays with its other groups. Its retention applies to the ${plural(log_messages, "message")} in its log.`;
+  return `${queue} ${log} This cannot be undone.`;
+}
+
+export function deleteQueue({ vhost, name }, leavePage) {
+  const url = path`queues/${vhost}/${name}`;
   confirm({
     title: `Delete ${name}?`,
-    text: `The queue has ${plural(messages, "message")} and ${plural(consumers, "consumer")}. This cannot be undone.`,
+    text: () => request("GET", url + "/deletion").then(describeQueueDeletion),
     action: "Delete",
     done: `Deleted ${name}.`,
-    run: () => request("DELETE", path`queues/${vhost}/${name}`).then(() => leavePage && navigate("queues")),
+    run: () => request("DELETE", url).then(() => leavePage && navigate("queues")),
   });
 }
 
@@ -102,16 +112,25 @@ function createTopic() {
       { name: "keep", label: "Retention", value: String(7 * day), options: { [day / 24]: "1 hour", [day]: "1 day", [7 * day]: "7 days", [30 * day]: "30 days", "-1": "Unlimited" } },
     ],
     async submit({ name, vhost, partitions, keep }) {
-      await request("PUT", path`topics/${vhost}/${name}`, { body: { partitions: Number(partitions), retention_ms: Number(keep) } });
+      const body = { partitions: Number(partitions), retention_ms: Number(keep) };
+      // Without the header, the request would change the retention of an existing topic.
+      await request("PUT", path`topics/${vhost}/${name}`, { body, headers: { "If-None-Match": "*" } });
       return `Created topic ${name}.`;
     },
   });
 }
 
+/** Says what the deletion of a topic removes, from the response of GET logs/{vhost}/{name}. */
+function describeTopicDeletion({ messages, partitions, group_details }) {
+  const groups = group_details.filter((group) => group.topic_kind === "plain").map((group) => group.name);
+  return `The topic is deleted with ${plural(messages, "message")} in ${plural(partitions, "partition")}, its settings and its bindings, `
+    + `and every group loses its position in it${groups.length > 0 ? `: ${groups.join(", ")}` : ""}. This cannot be undone.`;
+}
+
 export function deleteTopic({ vhost, name }, leavePage) {
   confirm({
     title: `Delete ${name}?`,
-    text: "All messages of the topic and the offsets committed on it will be deleted. This cannot be undone.",
+    text: () => request("GET", path`logs/${vhost}/${name}` + "?kind=plain").then(describeTopicDeletion),
     action: "Delete",
     done: `Deleted ${name}.`,
     run: () => request("DELETE", path`topics/${vhost}/${name}`).then(() => leavePage && navigate("topics")),

@@ -37,7 +37,7 @@ function editUser(user) {
 function deleteUser({ name }) {
   confirm({
     title: `Delete ${name}?`,
-    text: (name === session.get().name ? "This is your own user. " : "") + "The user’s connections are closed, and their permissions and MQTT sessions are deleted.",
+    text: (name === session.get().name ? "This is your own user. " : "") + "The user’s connections are closed, and their permissions and MQTT sessions are deleted, with the messages stored for those sessions.",
     action: "Delete",
     done: `Deleted ${name}.`,
     run: () => request("DELETE", path`users/${name}`).then(() => navigate("users")),
@@ -148,7 +148,7 @@ function createVirtualHost() {
 function deleteVirtualHost({ name, messages }) {
   openForm({
     title: `Delete ${name}?`,
-    text: `All of its queues (${plural(messages, "message")}), topics, exchanges, sessions and retained messages will be deleted. This cannot be undone.`,
+    text: `All of its queues (${plural(messages, "message")}), topics with every record, consumer groups, exchanges, routes, policies, permissions, sessions, and retained and delayed messages will be deleted. This cannot be undone.`,
     action: "Delete",
     danger: true,
     fields: [{ name: "typed", label: "Type the name to confirm", required: true }],
