@@ -35,7 +35,7 @@ const (
 	DiscardTooLarge                            // larger than the client accepts
 	DiscardPublishFailed                       // a publish without acknowledgement failed
 	DiscardWill                                // publishing a will failed
-	DiscardDelayed                             // no queue took a delayed message when it was due
+	DiscardDelayed                             // a delayed message lost its exchange, or no queue took it
 	DiscardRouteFailed                         // a topic route could not publish it
 	DiscardCorrupt                             // unreadable
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
@@ -65,7 +65,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
 	DiscardWill:           {"will_failed", "failed to publish a will"},
-	DiscardDelayed:        {"delayed_failed", "a delayed message was due, but its exchange or queue is missing or its queue is full"},
+	DiscardDelayed:        {"delayed_failed", "the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
 	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
 	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber is unreachable or too slow"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},

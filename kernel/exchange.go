@@ -52,6 +52,9 @@ type Exchange struct {
 	AutoDelete bool
 	Internal   bool
 	Arguments  []Argument // sorted by name
+	// Created is the catalog revision that created a Delayed exchange, and 0 for other types. It
+	// ties waiting messages to the exchange rather than to its name. The catalog sets it.
+	Created uint64
 }
 
 // Text returns a string argument of the exchange, or "".

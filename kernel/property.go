@@ -44,6 +44,9 @@ const (
 	HeaderDelay = "x-delay"
 	// HeaderDedup is an ordinary client header whose value gives the message's DedupID.
 	HeaderDedup = "x-deduplication-id"
+	// HeaderOriginalDedup is the name of HeaderDedup in AMQP and MQTT deliveries, so that a
+	// message that a consumer republishes with its headers is not dropped as a duplicate.
+	HeaderOriginalDedup = "x-original-deduplication-id"
 )
 
 // IsPublisherHeader reports whether a header identifies the publisher. Front-ends remove

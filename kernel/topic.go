@@ -207,7 +207,7 @@ type Queue struct {
 	Exclusive  bool
 	Owner      ConnectionID // of an exclusive queue, else 0
 	Arguments  []Argument   // the accepted ones, sorted by name
-	// Declarer is the user whose permissions decide which MQTT topics the queue's
-	// dead letters may reach. It is empty if that user could publish to all.
+	// Declarer is the user whose current permissions decide which MQTT topics and shared
+	// names the queue's dead letters may reach. It is empty for the operator, who has all.
 	Declarer string
 }

@@ -11,7 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-const dedupID = "x-deduplication-id"
+const (
+	dedupID         = "x-deduplication-id"
+	originalDedupID = "x-original-deduplication-id"
+)
 
 // identifiedMQTT publishes messages with ids over MQTT 5 and waits for their
 // acknowledgements.
@@ -70,7 +73,7 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 		body string
 		id   any
 	}{{"amqp", int32(42)}, {"amqp", "a"}, {"mqtt m", "m"}} {
-		if d := get(t, ch, "work"); string(d.Body) != want.body || d.Headers[dedupID] != want.id {
+		if d := get(t, ch, "work"); string(d.Body) != want.body || d.Headers[originalDedupID] != want.id {
 			t.Errorf("%q with headers %v, want %+v", d.Body, d.Headers, want)
 		}
 	}

@@ -19,9 +19,11 @@ type Actor struct {
 }
 
 // Audit starts an audit entry. The caller adds fields, which must not contain passwords,
-// hashes or message content, and writes the entry with Msg(AuditMessage).
+// hashes or message content, and writes the entry with Msg(AuditMessage). The entry is
+// written whatever the level of log.
 func Audit(log *zerolog.Logger, by Actor, action string) *zerolog.Event {
-	e := log.Info().Str("action", action).Str("protocol", string(by.Protocol))
+	unfiltered := log.Level(zerolog.InfoLevel)
+	e := unfiltered.Info().Str("action", action).Str("protocol", string(by.Protocol))
 	if by.User != "" {
 		e = e.Str("user", by.User)
 	}

@@ -33,7 +33,7 @@ type Conn struct {
 // shutdown, an operator or a permission change closes the connection; it must not block. Errors:
 // CodeNotFound (tenant), CodeAccessRefused, CodeLimit (quota), CodeUnavailable.
 func (b *Broker) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*Conn, error) {
-	err := b.Topology.MayEnter(id)
+	err := b.Topology.AllowEnter(id, &info)
 	if err == nil {
 		var c *Conn
 		if c, err = b.connect(id, info, end, false); err == nil {

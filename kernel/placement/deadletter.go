@@ -22,7 +22,11 @@ const (
 type DeadLetter struct {
 	Record *kernel.View // owned by the letter
 	Reason kernel.DeathReason
-	Retry  bool // an earlier attempt failed
+	// Held is set if an earlier attempt ended with Hold.
+	Held bool
+	// Offered is set if non-durable subscribers have been offered the dead letter. The
+	// publisher sets it before Done, for the next attempt.
+	Offered bool
 	// Reached lists the topics that already have the dead letter. The publisher adds to it
 	// before Done, for the next attempt.
 	Reached []kernel.TopicID
@@ -36,15 +40,19 @@ type DeadLetterBatch struct {
 	Letters []DeadLetter
 	// Last means that the group is being deleted, so there is no retry.
 	Last bool
+	// Refused means that the letters are publishes that the full queue refused. They are not
+	// stored, so they can be neither retried nor held.
+	Refused bool
 
 	left    atomic.Int32
 	keep    []bool
+	hold    []bool
 	pending []pendingDeadLetter
 	over    func(*DeadLetterBatch)
 }
 
 // Done reports that Letters[i] was stored or dropped or, with keep, must be retried.
-// Call it exactly once per letter, from any goroutine.
+// Call it or Hold exactly once per letter, from any goroutine.
 func (b *DeadLetterBatch) Done(i int, keep bool) {
 	b.keep[i] = keep
 	if b.left.Add(-1) == 0 {
@@ -52,8 +60,17 @@ func (b *DeadLetterBatch) Done(i int, keep bool) {
 	}
 }
 
+// Hold reports that Letters[i] has no permitted target. Its record stays in the queue, even if the
+// batch is the last, and is retried without delaying later dead letters.
+func (b *DeadLetterBatch) Hold(i int) {
+	b.hold[i] = true
+	b.Done(i, true)
+}
+
 func newDeadLetterBatch(sh *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
-	b := &DeadLetterBatch{Address: *sh.Address(), Letters: letters, keep: make([]bool, len(letters)), pending: pending, over: over}
+	b := &DeadLetterBatch{Address: *sh.Address(), Letters: letters, pending: pending, over: over}
+	b.keep = make([]bool, len(letters))
+	b.hold = make([]bool, len(letters))
 	b.left.Store(int32(len(letters)))
 	return b
 }
@@ -167,7 +184,8 @@ func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending [
 			s.archiveAll(sh, []pendingDeadLetter{g})
 			continue
 		}
-		letters = append(letters, DeadLetter{Record: v.Clone(), Reason: deathReasons[g.reason], Retry: g.retry, Reached: g.reached})
+		letters = append(letters, DeadLetter{Record: v.Clone(), Reason: deathReasons[g.reason], Held: g.held, Offered: g.offered, Reached: g.reached})
+		g.stored = int32(v.Size)
 		pending = append(pending, g)
 		bytes += v.Size
 	}
@@ -185,14 +203,23 @@ func (s *shard) finishDeadLetters(sh *shareGroup, b *DeadLetterBatch, term uint6
 	}
 	sh.deadLetterBatch = nil
 	var again []pendingDeadLetter
+	released := false
 	for i, g := range b.pending {
-		if b.keep[i] {
-			g.retry, g.reached = true, b.Letters[i].Reached
+		g.offered = b.Letters[i].Offered
+		g.reached = b.Letters[i].Reached
+		switch {
+		case b.hold[i]:
+			s.holdDeadLetter(sh, g)
+		case b.keep[i]:
 			again = append(again, g)
-		} else {
+		default:
+			released = released || g.held
 			sh.deadLetterBytes -= g.size
 			s.archiveAll(sh, b.pending[i:i+1])
 		}
+	}
+	if released { // a permission was granted, so the next ones may have a target too
+		sh.retryHeldDeadLetters()
 	}
 	if len(again) > 0 {
 		sh.deadLetters = append(again, sh.deadLetters...)
@@ -229,6 +256,7 @@ func (s *shard) retryDeadLetters() {
 	}
 	clear(s.deadLetterRetries)
 	s.deadLetterRetries = s.deadLetterRetries[:0]
+	s.retryHeldDeadLetters()
 }
 
 // deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.
@@ -245,6 +273,7 @@ func (g *Group) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
 	}
 	b := newDeadLetterBatch(sh, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { g.under.refused.Add(-1) })
 	b.Limits = limits
+	b.Refused = true
 	if !g.under.box.post(b) {
 		g.under.refused.Add(-1)
 	}
@@ -268,7 +297,9 @@ type pendingDeadLetter struct {
 	offset    int64
 	partition int32
 	reason    sharegroup.Reason
-	retry     bool             // an attempt has failed
+	held      bool             // see DeadLetter.Held
+	offered   bool             // see DeadLetter.Offered
+	stored    int32            // size of the record, once it has been read
 	reached   []kernel.TopicID // topics that have the copy
 	size      int64            // payload bytes, if the group limits them
 }
@@ -294,6 +325,9 @@ func (sh *shareGroup) recountBytes() {
 	for i := range sh.deadLetters {
 		sh.accountBytes(&sh.deadLetters[i])
 	}
+	for i := range sh.heldDeadLetters {
+		sh.accountBytes(&sh.heldDeadLetters[i])
+	}
 	if sh.deadLetterBatch != nil {
 		for i := range sh.deadLetterBatch.pending {
 			sh.accountBytes(&sh.deadLetterBatch.pending[i])
@@ -303,7 +337,7 @@ func (sh *shareGroup) recountBytes() {
 
 // waitingDead is how many dead records wait for their dead letters.
 func (sh *shareGroup) waitingDead() int64 {
-	n := int64(len(sh.deadLetters))
+	n := int64(len(sh.deadLetters) + len(sh.heldDeadLetters))
 	if sh.deadLetterBatch != nil {
 		n += int64(len(sh.deadLetterBatch.pending))
 	}
@@ -320,8 +354,8 @@ func (sh *shareGroup) deadLetterCapacity() int64 {
 }
 
 // FlushDeadLetters waits for a group's pending dead letters before its deletion,
-// dropping those that no queue accepts. It returns the number still pending when ctx
-// ends, which is 0 for a missing group or on a follower.
+// dropping those that no queue accepts. Held ones stay in the queue. It returns the number of the
+// others that are still pending when ctx ends, which is 0 for a missing group or on a follower.
 func (g *Group) FlushDeadLetters(ctx context.Context, id GroupID) (left int64) {
 	sh := g.shareGroup(id)
 	if sh == nil {
@@ -342,7 +376,7 @@ func (g *Group) FlushDeadLetters(ctx context.Context, id GroupID) (left int64) {
 	case <-ctx.Done():
 	}
 	s.call(func() {
-		left = sh.waitingDead()
+		left = sh.activeDeadLetters()
 		s.endFinalDeadLetters(sh, over)
 	})
 	return left
@@ -371,7 +405,7 @@ func (s *shard) endFinalDeadLetters(sh *shareGroup, over chan struct{}) {
 
 // notifyDeadLettersDone wakes FlushDeadLetters if nothing is pending.
 func (sh *shareGroup) notifyDeadLettersDone() {
-	if len(sh.deadLetterWaiters) == 0 || sh.group != nil && sh.waitingDead() > 0 {
+	if len(sh.deadLetterWaiters) == 0 || sh.group != nil && sh.activeDeadLetters() > 0 {
 		return
 	}
 	for _, c := range sh.deadLetterWaiters {

@@ -58,6 +58,7 @@ type shard struct {
 	sessions          map[string]*sessionOrder // by tenant and group name
 	under             *deadLetterWorker
 	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
+	holding           []*shareGroup // groups that may have held dead letters
 
 	qos2Ops []byte     // this step's QoS 2 operations
 	waits   []qos2Wait // consumers to notify of their commit
@@ -505,6 +506,7 @@ func (s *shard) dropShare(sh *shareGroup) {
 	s.endConsumers(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.Address().Group, "the queue or group was deleted"))
 	sh.gone = true
 	sh.windows, sh.group, sh.deadLetters, sh.deadLetterBatch = nil, nil, nil, nil
+	sh.heldDeadLetters = nil
 	sh.notifyDeadLettersDone()
 	sh.sessionHolders, sh.bound, sh.abandoned = nil, nil, nil
 	l := &sh.topic.state
@@ -610,6 +612,7 @@ func (s *shard) stepDown(reason error) {
 				w.reservedTo = 0
 			}
 			sh.group, sh.deadLetters, sh.deadLetterBatch, sh.sessionHolders = nil, nil, nil, nil
+			sh.heldDeadLetters = nil
 			sh.deadLetterBytes = 0
 			sh.notifyDeadLettersDone()
 			s.touch(sh)

@@ -29,6 +29,8 @@ type shareGroup struct {
 	guard       *maxLengthGuard
 
 	deadLetters       []pendingDeadLetter // awaiting their dead-letter copies
+	heldDeadLetters   []pendingDeadLetter // without a permitted target
+	holding           bool                // listed in shard.holding
 	deadLetterBytes   int64               // size of waiting and in-flight dead letters
 	deadLetterBatch   *DeadLetterBatch    // in flight
 	postponed         bool                // dead letters wait for the next tick

@@ -94,7 +94,9 @@ func (p *Publisher) byPartition(kt *kernel.Topic, partition int32) *logRoute {
 	to := c.routes[part]
 	if to == nil {
 		to = p.resolvePartition(table, kt.Name, part)
-		c.routes[part] = to
+		if cacheable(to.err) {
+			c.routes[part] = to
+		}
 	}
 	return to
 }

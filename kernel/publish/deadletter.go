@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/route"
@@ -25,6 +26,10 @@ const deadLetterLeaseWait = 2 * time.Second
 func (s *Service) DeadLetters() (stored, retries uint64) {
 	return s.deadLetters.Load(), s.deadLetterRetries.Load()
 }
+
+// DeniedDeadLetters returns how many dead letters this node has kept because permissions left
+// them without a target.
+func (s *Service) DeniedDeadLetters() uint64 { return s.deadLettersDenied.Load() }
 
 // publishDeadLetters routes and stores a batch from a share group that this node leads.
 func (s *Service) publishDeadLetters(f *placement.DeadLetterBatch) {
@@ -56,18 +61,24 @@ func (s *Service) dropDeadLetter(f *placement.DeadLetterBatch, i int) {
 }
 
 func (s *Service) retryDeadLetter(f *placement.DeadLetterBatch, i int) {
+	if f.Refused {
+		s.dropDeadLetter(f, i)
+		return
+	}
 	s.deadLetterRetries.Add(1)
 	f.Done(i, true)
 }
 
 // publishDeadLetter routes and stores one dead letter.
 func (s *Service) publishDeadLetter(t *view.Tenant, from topology.Sender, f *placement.DeadLetterBatch, i int) {
-	l, table := newLetter(f, &f.Letters[i], s.cfg.Now().Unix(), s.cfg.Tables), t.Table()
-	m, _ := l.route(s.cfg.Tables, table, from) // a missing exchange matches nothing
-	topics := slices.DeleteFunc(slices.Clone(m.Topics), func(topic *route.Topic) bool {
-		return topic.Kind != kernel.Filter && kernel.DeathCycle(l.deaths, topic.Name)
-	})
-	if len(m.Live) > 0 && !f.Letters[i].Retry {
+	state := &f.Letters[i]
+	l, table := newLetter(f, state, s.cfg.Now().Unix(), s.cfg.Tables), t.Table()
+	msg := l.message(s.cfg.Tables, from)
+	var m route.Match
+	table.Route(&m, l.exchange, &msg) // a missing exchange matches nothing
+	cycle := removeCycles(&m, l.deaths)
+	if len(m.Live) > 0 && !state.Offered {
+		state.Offered = true
 		offer(t, m.Live, nameAt(l.exchange, l.key), &l.record)
 	}
 	var delayed []target
@@ -75,16 +86,50 @@ func (s *Service) publishDeadLetter(t *view.Tenant, from topology.Sender, f *pla
 		delayed = s.holdBack(table, &m, &l.record, l.key, l.more, from)
 	}
 	switch {
-	case len(topics) > 0 || len(delayed) > 0:
-		s.storeDeadLetter(l, f, i, table.Revision(), topics, delayed)
-	case len(m.Topics) > 0: // every target would form a cycle
-		s.dropDeadLetter(f, i)
+	case len(m.Topics) > 0 || len(delayed) > 0:
+		s.storeDeadLetter(l, f, i, table.Revision(), m.Topics, delayed)
 	case len(m.Live) > 0:
 		s.finishDeadLetter(f, i)
-	case f.Limits.AtLeastOnce && !f.Last:
+	case state.Held: // even if the subscriber that it was denied has since disconnected
+		f.Hold(i)
+	case !f.Refused && wouldRoute(table, l.exchange, msg, l.deaths):
+		s.reportDeniedDeadLetter(t.Name(), from.Declarer, view.QueueName(f.Address), l.exchange, l.key)
+		f.Hold(i)
+	case !cycle && f.Limits.AtLeastOnce && !f.Last:
 		s.retryDeadLetter(f, i)
 	default:
 		s.dropDeadLetter(f, i)
+	}
+}
+
+// removeCycles removes the topics with which a dead letter would form a cycle, and reports whether
+// there were any.
+func removeCycles(m *route.Match, deaths []kernel.Death) bool {
+	before := len(m.Topics)
+	m.Topics = slices.DeleteFunc(m.Topics, func(topic *route.Topic) bool {
+		return topic.Kind != kernel.Filter && kernel.DeathCycle(deaths, topic.Name)
+	})
+	return len(m.Topics) < before
+}
+
+// wouldRoute reports whether a dead letter would have a target if its sender had all permissions.
+func wouldRoute(table *route.Table, exchange string, msg route.Message, deaths []kernel.Death) bool {
+	var m route.Match
+	msg.Sender = nil
+	table.Route(&m, exchange, &msg)
+	removeCycles(&m, deaths)
+	return len(m.Topics) > 0 || len(m.Live) > 0
+}
+
+// reportDeniedDeadLetter counts and logs a dead letter that is kept because the permissions of
+// user leave it without a target. Call it once per dead letter.
+func (s *Service) reportDeniedDeadLetter(tenant, user, queue, exchange, key string) {
+	s.deadLettersDenied.Add(1)
+	s.deadLetterRetries.Add(1)
+	if s.denials.Admit(&access.Denial{By: access.Actor{User: user}, Tenant: tenant, Name: queue}) {
+		s.cfg.Logger.Warn().Str("vhost", tenant).Str("queue", queue).Str("user", user).Str("exchange", exchange).
+			Str("routing_key", key[:min(len(key), kernel.MaxName)]).
+			Msg("permission denied: the queue's declarer may not write to the target of a dead letter; the message is kept and retried")
 	}
 }
 

@@ -35,6 +35,10 @@ const (
 	// while messages wait, which bounds the effect of a clock change.
 	delayRetry = 100 * time.Millisecond
 	delayPoll  = time.Second
+	// A due dead letter without a permitted target waits again: for deniedDelay milliseconds at
+	// first, doubled up to deniedDoublings times, because each attempt stores it again.
+	deniedDelay     = 1000
+	deniedDoublings = 8
 )
 
 // delayEnvelope is the schedule and address of a waiting message. Times are those
@@ -43,16 +47,21 @@ type delayEnvelope struct {
 	leave    int64 // when it leaves its current level
 	due      int64
 	exchange string
+	created  uint64   // kernel.Exchange.Created
 	keys     []string // routing keys; at least one
 	ttl      int64    // milliseconds from due; negative if there is none
 	// The publisher, whose permissions decide where the message may cross to MQTT.
 	user, client string
 	unrestricted bool
+	deadLetter   bool
+	// denied counts how often permissions left the dead letter without a target.
+	denied uint64
 }
 
 func (e *delayEnvelope) appendTo(b []byte) []byte {
 	b = codec.AppendInt(codec.AppendInt(codec.AppendInt(b, e.leave), e.due), e.ttl)
-	b = codec.AppendFlags(codec.AppendString(codec.AppendString(b, e.user), e.client), e.unrestricted)
+	b = codec.AppendFlags(codec.AppendString(codec.AppendString(b, e.user), e.client), e.unrestricted, e.deadLetter)
+	b = codec.AppendUint(codec.AppendUint(b, e.denied), e.created)
 	b = codec.AppendUint(codec.AppendString(b, e.exchange), uint64(len(e.keys)))
 	for _, key := range e.keys {
 		b = codec.AppendString(b, key)
@@ -65,7 +74,9 @@ func readDelayEnvelope(v *kernel.View) (e delayEnvelope, ok bool) {
 	name, value, _ := headers.Next()
 	r := codec.Reader{B: value}
 	e.leave, e.due, e.ttl, e.user, e.client = r.Int(), r.Int(), r.Int(), r.String(), r.String()
-	r.Flags(&e.unrestricted)
+	r.Flags(&e.unrestricted, &e.deadLetter)
+	e.denied = r.Uint()
+	e.created = r.Uint()
 	e.exchange = r.String()
 	for range r.Count() {
 		e.keys = append(e.keys, r.String())
@@ -92,8 +103,11 @@ func (s *Service) holdBack(table *route.Table, m *route.Match, r *kernel.Record,
 		return nil
 	}
 	now := kernel.Millis() + 1 // rounded up
-	e := delayEnvelope{due: now + m.Delay, keys: append([]string{key}, more...), ttl: -1}
+	e := delayEnvelope{due: now + m.Delay, keys: append([]string{key}, more...), ttl: -1, deadLetter: from.DeadLetter}
 	e.user, e.client, e.unrestricted = from.Rights.Subject()
+	if from.DeadLetter {
+		e.user = from.Declarer
+	}
 	level := e.enter(now)
 
 	headers := make([]kernel.Header, 1, 1+len(r.Headers))
@@ -114,7 +128,9 @@ func (s *Service) holdBack(table *route.Table, m *route.Match, r *kernel.Record,
 		if i > 0 {
 			headers = slices.Clone(headers)
 		}
+		x, _, _ := table.Exchange(exchange)
 		e.exchange = exchange
+		e.created = x.Created
 		headers[0] = kernel.Header{Key: headerDelayed, Value: e.appendTo(nil)}
 		targets = append(targets, s.levelTarget(topic, level, &kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Headers: headers}))
 	}

@@ -40,11 +40,27 @@ func newDelayer(ctx context.Context, s *Service, t *view.Tenant, l *leader.Leade
 type delayLevel struct {
 	part *placement.Partition
 
-	next    int64  // offset of the first message that has not been moved
-	leave   int64  // when that message leaves the level; 0 if it has not been read
-	unread  []byte // batches from next on, kept while the level is busy
-	unwatch func() // not nil while the level is empty and watched
-	watched int64  // start offset when the watch was set
+	next    int64       // offset of the first message that has not been moved
+	leave   int64       // when that message leaves the level; 0 if it has not been read
+	head    exchangeRef // the exchange of that message, if it is waiting for leave
+	unread  []byte      // batches from next on, kept while the level is busy
+	unwatch func()      // not nil while the level is empty and watched
+	watched int64       // start offset when the watch was set
+}
+
+// exchangeRef identifies a delayed exchange. One that is declared again is another exchange.
+type exchangeRef struct {
+	name    string
+	created uint64
+}
+
+// deleted reports whether a delayed exchange has been deleted.
+func (d *delayer) deleted(ref exchangeRef) bool {
+	if d.s.cfg.View.Revision() < ref.created { // this node has not seen it yet
+		return false
+	}
+	x, _, ok := d.t.Table().Exchange(ref.name)
+	return !ok || x.Created != ref.created
 }
 
 // delayedMessage is a message that is leaving a level.
@@ -98,7 +114,7 @@ func (d *delayer) collect(now int64) (list []delayedMessage) {
 	for i := range d.levels {
 		l := &d.levels[i]
 		start, end := l.part.Bounds()
-		if l.next = max(l.next, start); l.next < end && l.leave <= now {
+		if l.next = max(l.next, start); l.next < end && (l.leave <= now || l.head.created != 0 && d.deleted(l.head)) {
 			l.stopWatching()
 			ready = append(ready, l)
 		}
@@ -120,6 +136,8 @@ func (d *delayer) collect(now int64) (list []delayedMessage) {
 // read appends a level's ready messages to list until it has read about limit bytes, and
 // returns their size.
 func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessage) (_ []delayedMessage, size int) {
+	l.leave = min(l.leave, now)
+	l.head = exchangeRef{}
 	for size < limit {
 		run := l.unread
 		var err error
@@ -143,16 +161,22 @@ func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessag
 			for it.SkipTo(l.next); it.Next(); {
 				v := it.View()
 				e, ok := readDelayEnvelope(v)
-				if ok && e.leave > now {
+				exchange := exchangeRef{e.exchange, e.created}
+				orphan := ok && d.deleted(exchange)
+				if ok && !orphan && e.leave > now {
+					l.head = exchange
 					if l.leave = e.leave; e.leave-now < delayPoll.Milliseconds() && cap(rest) <= 4*delayReadBytes {
 						l.unread = rest
 					}
 					return list, size
 				}
 				l.next, size = v.Offset+1, size+v.Size
-				if ok {
+				switch {
+				case orphan:
+					d.discard(kernel.DiscardDelayed, 1, e.exchange, nil)
+				case ok:
 					list = append(list, delayedMessage{e, v.Record()})
-				} else {
+				default:
 					d.discard(kernel.DiscardCorrupt, 1, "", nil)
 				}
 			}
@@ -227,9 +251,7 @@ func (d *delayer) move(list []delayedMessage) bool {
 			m.leave = now
 		}
 		if m.leave < m.due {
-			level := m.enter(m.leave)
-			m.record.Headers[0].Value = m.appendTo(nil)
-			appends = append(appends, delayedAppend{target: d.s.levelTarget(d.topic, level, &m.record), exchange: m.exchange})
+			appends = append(appends, d.nextLevel(m))
 			continue
 		}
 		if last == nil || m.user != last.user || m.client != last.client || m.unrestricted != last.unrestricted {
@@ -237,6 +259,7 @@ func (d *delayer) move(list []delayedMessage) bool {
 				from.Rights = d.s.cfg.View.Directory().Rights(m.user, d.t.Name(), m.client)
 			}
 		}
+		from.DeadLetter = m.deadLetter
 		appends = d.release(m, now, &router, from, appends)
 	}
 	for len(appends) > 0 {
@@ -261,12 +284,33 @@ func (d *delayer) move(list []delayedMessage) bool {
 	return true
 }
 
+// nextLevel returns the append of a message to the level that it enters at m.leave.
+func (d *delayer) nextLevel(m *delayedMessage) delayedAppend {
+	level := m.enter(m.leave)
+	m.record.Headers[0].Value = m.appendTo(nil)
+	return delayedAppend{target: d.s.levelTarget(d.topic, level, &m.record), exchange: m.exchange}
+}
+
+// keepDenied returns the append that has a due dead letter wait again, because permissions leave
+// it without a target.
+func (d *delayer) keepDenied(m *delayedMessage, now int64, deaths []kernel.Death) delayedAppend {
+	if m.denied == 0 && len(deaths) > 0 {
+		d.s.reportDeniedDeadLetter(d.t.Name(), m.user, deaths[0].Queue, m.exchange, m.keys[0])
+	}
+	m.leave = now
+	m.due = now + deniedDelay<<min(m.denied, deniedDoublings)
+	m.denied++
+	return d.nextLevel(m)
+}
+
 // release routes a due message by the current bindings of its exchange and adds its
 // appends to list.
 func (d *delayer) release(m *delayedMessage, now int64, router *dynamic, from topology.Sender, list []delayedAppend) []delayedAppend {
-	r := &m.record
-	r.Headers = r.Headers[1:]
+	released := m.record // m.record stays as it is, in case the message has to wait again
+	r := &released
+	r.Headers = slices.Clip(r.Headers[1:])
 	var id kernel.DedupID
+	var deaths []kernel.Death
 	var fields kernel.Fields
 	dated := false
 	for _, h := range r.Headers {
@@ -274,10 +318,19 @@ func (d *delayer) release(m *delayedMessage, now int64, router *dynamic, from to
 		case kernel.HeaderTable:
 			fields = d.s.cfg.Tables.Fields(h.Value)
 		case kernel.HeaderDedup:
-			id = kernel.NewDedupID(h.Value)
+			if !m.deadLetter { // a dead letter is never a duplicate
+				id = kernel.NewDedupID(h.Value)
+			}
+		case kernel.HeaderDeath:
+			if m.deadLetter {
+				deaths = kernel.ReadDeaths(h.Value)
+			}
 		case kernel.HeaderTimestamp:
 			dated = true
 		}
+	}
+	if m.deadLetter && fields != nil {
+		fields = &deadFields{of: fields, death: r.Headers}
 	}
 	if !dated {
 		r.Timestamp = now
@@ -295,7 +348,12 @@ func (d *delayer) release(m *delayedMessage, now int64, router *dynamic, from to
 	router.msg.Reset()
 	router.msg.Key, router.msg.More, router.msg.Record, router.msg.Fields = key, m.keys[1:], r, fields
 	router.msg.Draw, router.msg.Sender = rand.Uint64(), from
-	table.Route(&router.match, m.exchange, &router.msg) // a deleted exchange matches nothing
+	table.Route(&router.match, m.exchange, &router.msg)
+	removeCycles(&router.match, deaths)
+	unroutable := len(router.match.Topics) == 0 && len(router.match.Live) == 0
+	if m.deadLetter && unroutable && (m.denied > 0 || wouldRoute(table, m.exchange, router.msg, deaths)) {
+		return append(list, d.keepDenied(m, now, deaths))
+	}
 	to := router.resolve(table, m.exchange, key)
 	if to.matched == 0 {
 		d.discard(kernel.DiscardDelayed, 1, m.exchange, nil)

@@ -181,14 +181,13 @@ func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
 	return kept
 }
 
-// route matches a dead letter: with all of its keys and its typed headers.
-func (l *letter) route(tables Tables, table *route.Table, from route.Sender) (m route.Match, ok bool) {
-	msg := route.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from}
+// message returns the input to routing: all of the dead letter's keys and its typed headers.
+func (l *letter) message(tables Tables, from route.Sender) route.Message {
+	msg := route.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from, DeadLetter: true}
 	if l.table != nil {
 		if of := tables.Fields(l.table); of != nil {
 			msg.Fields = &deadFields{of: of, death: l.record.Headers}
 		}
 	}
-	ok = table.Route(&m, l.exchange, &msg)
-	return m, ok
+	return msg
 }

@@ -58,7 +58,7 @@ func (s *Service) compile(table *route.Table, m route.Match, key, name string) *
 	return p
 }
 
-// routeCache caches recent routes and refusals for one table and directory. Lookups do
+// routeCache caches recent routes and errors for one table and directory. Lookups do
 // not allocate. Collisions replace entries and grow the cache up to maxSlots.
 type routeCache struct {
 	table *route.Table
@@ -102,16 +102,23 @@ func (c *routeCache) slot(table *route.Table, dir *auth.Directory, byName bool, 
 	return s
 }
 
-// fill stores a route. It copies the strings, which may alias a network buffer.
-func (s *cacheSlot) fill(p *resolvedRoute, byName bool, exchange, key string) {
-	*s = cacheSlot{resolved: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
+// fill stores a route and returns it. It copies the strings, which may alias a network buffer.
+func (s *cacheSlot) fill(p *resolvedRoute, byName bool, exchange, key string) *resolvedRoute {
+	if cacheable(p.err) {
+		*s = cacheSlot{resolved: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
+	}
+	return p
 }
+
+// cacheable reports whether a route with this error, which may be nil, is cached. A denial is
+// not, because the permission check is what counts and logs it.
+func cacheable(err error) bool { return kernel.CodeOf(err) != kernel.CodeAccessRefused }
 
 // byKey returns the cached route for a publish to an exchange.
 func (p *Publisher) byKey(table *route.Table, exchange, key string) *resolvedRoute {
 	s := p.cache.slot(table, p.s.cfg.View.Directory(), false, exchange, key)
 	if s.resolved == nil {
-		s.fill(p.s.resolveKey(p.client, table, exchange, strings.Clone(key)), false, exchange, key)
+		return s.fill(p.s.resolveKey(p.client, table, exchange, strings.Clone(key)), false, exchange, key)
 	}
 	return s.resolved
 }
@@ -184,7 +191,7 @@ func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
 	s := p.cache.slot(table, p.s.cfg.View.Directory(), true, "", name)
 	if s.resolved == nil {
 		name = strings.Clone(name)
-		s.fill(p.s.resolveName(p.client, table, name), true, "", name)
+		return s.fill(p.s.resolveName(p.client, table, name), true, "", name)
 	}
 	return s.resolved
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -56,6 +57,8 @@ type Service struct {
 
 	deadLetters       atomic.Uint64 // accepted by a queue
 	deadLetterRetries atomic.Uint64
+	deadLettersDenied atomic.Uint64
+	denials           *access.DenialLog
 
 	mu      sync.Mutex
 	workers map[workerKey]*worker
@@ -69,7 +72,7 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[workerKey]*worker)}
+	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[workerKey]*worker), denials: access.NewDenialLog(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnLead(s.lead)

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"math"
 	"strconv"
 	"strings"
 	"unsafe"
@@ -30,6 +31,9 @@ type Message struct {
 	Draw   uint64        // random, for exchanges that choose so
 	Sender Sender        // nil: everything is allowed
 	System bool          // the broker publishes it; see kernel.IsSystem
+	// DeadLetter has a delayed exchange hold the message even if an earlier delay negated its
+	// kernel.HeaderDelay.
+	DeadLetter bool
 
 	name    string // MQTT topic name, if the message was published under one
 	scratch []kernel.Field
@@ -84,7 +88,11 @@ const maxDelay = 315_360_000_000
 func (m *Message) delay() int64 {
 	for _, h := range m.Record.Headers {
 		if h.Key == kernel.HeaderDelay {
-			if ms, err := strconv.ParseFloat(string(h.Value), 64); err == nil && ms > 0 {
+			ms, err := strconv.ParseFloat(string(h.Value), 64)
+			if m.DeadLetter {
+				ms = math.Abs(ms)
+			}
+			if err == nil && ms > 0 {
 				return int64(min(ms, maxDelay))
 			}
 			break

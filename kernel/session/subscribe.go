@@ -178,7 +178,7 @@ func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s
 	switch {
 	case err != nil:
 		return nil, err
-	case wasGrouped && h.client.AllowTopic(old.addr.Kind, old.addr.Topic) == nil:
+	case wasGrouped && h.client.MayReadTopic(old.addr.Kind, old.addr.Topic):
 		s.addr = old.addr
 	case s.grouped:
 		s.addr = h.client.ResolveSubscription(s.addr)

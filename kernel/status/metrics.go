@@ -50,6 +50,7 @@ var (
 	descEntries     = desc("log_entries_total", "Log entries applied.", "group")
 	descBuried      = desc("dead_letters_total", "Dead letters accepted by a queue.")
 	descKept        = desc("dead_letters_kept_total", "Dead-letter attempts that must be retried because a target was missing or refused them.")
+	descDenied      = desc("dead_letters_denied_total", "Dead letters kept because the permissions of their queue's declarer leave them without a target.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "group")
 	descFlushFailed = desc("log_flush_failures_total", "Failed flushes of the write-ahead log to segment files.", "group")
 	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "group")
@@ -76,7 +77,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	for d, v := range map[*prometheus.Desc]uint64{
 		descRedelivered: s.redelivered(), descBuried: buried, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
 		descLoginsFailed: logins.Failed.Load(), descLoginsDelayed: logins.Delayed.Load(), descLoginsRefused: logins.Refused.Load(),
-		descLoginsBans: logins.Bans.Load(),
+		descLoginsBans: logins.Bans.Load(), descDenied: s.cfg.Publish.DeniedDeadLetters(),
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
 	}

@@ -138,7 +138,7 @@ func (c *Client) declareOwn(ch *change, q *QueueSpec) error {
 		return err
 	}
 	if exists && t.Queue != nil {
-		return cmp.Or(c.checkOwner(t), c.sameQueue(q, t.Queue))
+		return c.redeclareOwn(ch, t, q)
 	}
 	if err := c.allowDeadLetters(q); err != nil {
 		return err
@@ -153,6 +153,30 @@ func (c *Client) declareOwn(ch *change, q *QueueSpec) error {
 		t.Retention = kernel.RetainUsed
 	}
 	return ch.createTopic(t, ownGroup(c.tenant.Name(), q.Name, q.Type))
+}
+
+// redeclareOwn checks a declaration against the existing queue of topic t.
+func (c *Client) redeclareOwn(ch *change, t *kernel.Topic, q *QueueSpec) error {
+	if err := cmp.Or(c.checkOwner(t), c.sameQueue(q, t.Queue)); err != nil {
+		return err
+	}
+	if queue := c.succeed(t.Queue); queue != nil {
+		next := *t
+		next.Queue = queue
+		ch.add(catalog.PutTopic{Topic: next})
+	}
+	return nil
+}
+
+// redeclareShare checks a declaration against an additional share group that is a queue already.
+func (c *Client) redeclareShare(ch *change, g catalog.Group, q *QueueSpec) error {
+	if err := c.sameQueue(q, g.Queue); err != nil {
+		return err
+	}
+	if g.Queue = c.succeed(g.Queue); g.Queue != nil {
+		ch.add(catalog.PutGroup{Group: g})
+	}
+	return nil
 }
 
 // queue returns the stored form of a declaration.
@@ -212,11 +236,19 @@ func (ch *change) claimGroup(g catalog.Group, kind kernel.QueueType, q *kernel.Q
 
 // declareShare declares an additional share group of a topic as a queue.
 func (c *Client) declareShare(ch *change, addr kernel.GroupAddress, q *QueueSpec) error {
-	if err := cmp.Or(c.Allow(kernel.Configure, KindQueue, q.Name), c.AllowTopic(addr.Kind, addr.Topic)); err != nil {
+	if err := c.Allow(kernel.Configure, KindQueue, q.Name); err != nil {
+		return err
+	}
+	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
 		return err
 	}
 	ch.lock(lockTopic, addr.Topic)
 	g, ok := findGroup(ch.state, addr)
+	if !ok || g.Queue == nil {
+		if err := c.allowDeadLetters(q); err != nil {
+			return err
+		}
+	}
 	if !ok {
 		spec := catalog.Group{Address: addr, Owner: q.Type != kernel.Stream, Queue: c.queue(q), Start: q.Start}
 		return ch.createReader(spec, kernel.RetainDay, c.Isolates(addr.Topic))
@@ -226,7 +258,7 @@ func (c *Client) declareShare(ch *change, addr kernel.GroupAddress, q *QueueSpec
 	}
 	switch {
 	case g.Queue != nil:
-		return c.sameQueue(q, g.Queue)
+		return c.redeclareShare(ch, *g.Group, q)
 	case q.Start.Kind != 0:
 		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
 			"invalid arg 'x-start-offset' for queue '%s' in vhost '%s': a subscription has made the group already", q.Name, addr.Tenant)

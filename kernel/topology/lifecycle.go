@@ -182,10 +182,12 @@ func (c *Client) Provision(name string) error {
 		if _, ok := ch.topic(name); ok || refused(ch.state) {
 			return nil
 		}
+		group := ownGroup(c.tenant.Name(), name, kernel.Classic)
+		group.Creator = c.declarer()
 		return ch.createTopic(&kernel.Topic{
 			Name: name, Partitions: 1, Retention: kernel.RetainDay, Isolated: c.Isolates(name),
 			ExpiresAt: s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond),
-		}, ownGroup(c.tenant.Name(), name, kernel.Classic))
+		}, group)
 	})
 	if kernel.CodeOf(err) == kernel.CodeLimit {
 		return nil // as at the limit of provisional queues

@@ -1,7 +1,11 @@
 package topology
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/view"
@@ -86,25 +90,85 @@ func (c *Client) resource(kind, name string) string {
 	return name
 }
 
+// Methods named Allow... authorize a request: they log and count a denial. Those named May... and
+// check... only ask, for listings and for choices between objects.
+
+// denial is the error for a missing permission.
+type denial struct {
+	error             // a *kernel.Error with CodeAccessRefused
+	permission string // for the log, such as "write"
+}
+
+// Unwrap returns the error that the client is told.
+func (d *denial) Unwrap() error { return d.error }
+
+// denied reports err if it is a denial, and returns the error for the client.
+func (c *Client) denied(err error) error {
+	d, ok := err.(*denial)
+	if !ok {
+		return err
+	}
+	if c.info.Protocol != "" { // an Actor has no client to refuse
+		c.s.reportDenial(c.identity, &c.info, d)
+	}
+	return d.error
+}
+
+// reportDenial counts and logs a denial, for all protocols.
+func (s *Service) reportDenial(id kernel.Identity, info *kernel.ConnectionInfo, d *denial) {
+	s.cfg.Traffic.Of(info.Protocol).Denied.Add(1)
+	e := d.error.(*kernel.Error)
+	s.denials.Write(access.Denial{
+		By:     access.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
+		Tenant: id.Tenant, Client: info.ClientID, Permission: d.permission, Kind: e.Object, Name: e.Name,
+	})
+}
+
+// AllowEnter is MayEnter for a client that connects.
+func (s *Service) AllowEnter(id kernel.Identity, info *kernel.ConnectionInfo) error {
+	err := s.MayEnter(id)
+	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
+		s.reportDenial(id, info, &denial{err, "any"})
+	}
+	return err
+}
+
+// AllowTag returns CodeAccessRefused unless the user has one of the tags.
+func (c *Client) AllowTag(tags ...string) error {
+	if slices.ContainsFunc(tags, c.HasTag) {
+		return nil
+	}
+	names := strings.Join(tags, " or ")
+	return c.denied(&denial{kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names), names})
+}
+
 // Allow returns CodeAccessRefused unless the user may perform the action. Reply queues need
 // no permission, because only their connection can use them.
 func (c *Client) Allow(act kernel.Action, kind, name string) error {
+	return c.denied(c.check(act, kind, name))
+}
+
+func (c *Client) check(act kernel.Action, kind, name string) error {
 	if c.May(act, kind, name) || kind == KindQueue && kernel.IsReply(name) {
 		return nil
 	}
+	return c.refused(act.String(), kind, name)
+}
+
+func (c *Client) refused(permission, kind, name string) error {
 	if kind == KindExchange && name == kernel.ExchangeDefault {
 		name = kernel.DefaultExchangeResource
 	}
-	return kernel.Errorf(kernel.CodeAccessRefused, kind, name, "access to %s '%s' in vhost '%s' refused for user '%s'",
-		kind, name, c.tenant.Name(), c.identity.User)
+	return &denial{kernel.Errorf(kernel.CodeAccessRefused, kind, name, "access to %s '%s' in vhost '%s' refused for user '%s'",
+		kind, name, c.tenant.Name(), c.identity.User), permission}
 }
 
 // AllowAny requires any one permission, for passive declares.
 func (c *Client) AllowAny(kind, name string) error {
-	if c.MayAny(kind, name) {
+	if c.MayAny(kind, name) || kind == KindQueue && kernel.IsReply(name) {
 		return nil
 	}
-	return c.Allow(kernel.Configure, kind, name)
+	return c.denied(c.refused("any", kind, name))
 }
 
 // allowKey checks a key against the topic permission at an exchange.
@@ -112,21 +176,25 @@ func (c *Client) allowKey(act kernel.Action, exchange, key string) error {
 	if c.Rights().MayKey(act, exchange, key) {
 		return nil
 	}
-	return c.topicRefused(exchange, key)
+	return c.denied(c.topicRefused(act, exchange, key))
 }
 
 // AllowMQTTName checks an MQTT topic name or filter against the topic permission at
 // ExchangeTopic.
 func (c *Client) AllowMQTTName(act kernel.Action, name string) error {
+	return c.denied(c.checkMQTTName(act, name))
+}
+
+func (c *Client) checkMQTTName(act kernel.Action, name string) error {
 	if c.Rights().MayName(act, name) {
 		return nil
 	}
-	return c.topicRefused(kernel.ExchangeTopic, name)
+	return c.topicRefused(act, kernel.ExchangeTopic, name)
 }
 
-func (c *Client) topicRefused(exchange, key string) error {
-	return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
-		key, exchange, c.tenant.Name(), c.identity.User)
+func (c *Client) topicRefused(act kernel.Action, exchange, key string) error {
+	return &denial{kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
+		key, exchange, c.tenant.Name(), c.identity.User), act.String()}
 }
 
 // AllowKeys checks keys of a publish to an exchange: at a topic exchange they
@@ -137,7 +205,7 @@ func (c *Client) AllowKeys(table *route.Table, exchange string, keys ...string) 
 	}
 	for _, key := range keys {
 		if err := checkNotSystem(exchange, key); err != nil {
-			return err
+			return c.denied(err)
 		}
 		if exchange == kernel.ExchangeTopic && kernel.KeyIsName(key) && c.Rights().MayName(kernel.Write, key) {
 			continue
@@ -152,7 +220,7 @@ func (c *Client) AllowKeys(table *route.Table, exchange string, keys ...string) 
 // AllowName checks a publish to an MQTT topic, which counts as one to ExchangeTopic.
 func (c *Client) AllowName(name string) error {
 	if err := checkNotSystem(kernel.ExchangeTopic, name); err != nil {
-		return err
+		return c.denied(err)
 	}
 	if err := c.Allow(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
@@ -171,33 +239,49 @@ func (c *Client) AllowReply(queue string) error {
 
 // AllowGroup checks that the user may read a share group: by the name it has as
 // a queue, and the topic under it.
-func (c *Client) AllowGroup(addr kernel.GroupAddress) error {
-	if err := c.Allow(kernel.Read, KindQueue, view.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
+func (c *Client) AllowGroup(addr kernel.GroupAddress) error { return c.denied(c.checkGroup(addr)) }
+
+func (c *Client) checkGroup(addr kernel.GroupAddress) error {
+	if err := c.check(kernel.Read, KindQueue, view.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
 		return err
 	}
-	return c.AllowTopic(addr.Kind, addr.Topic)
+	return c.checkTopic(addr.Kind, addr.Topic)
+}
+
+// allowRewind checks that the user may move a share group, which affects all of its consumers.
+func (c *Client) allowRewind(addr kernel.GroupAddress) error {
+	return c.Allow(kernel.Configure, KindQueue, view.QueueName(addr))
 }
 
 // AllowTopic checks that the user may read everything that feeds a topic.
 func (c *Client) AllowTopic(kind kernel.TopicKind, name string) error {
+	return c.denied(c.checkTopic(kind, name))
+}
+
+// MayReadTopic reports whether AllowTopic would succeed.
+func (c *Client) MayReadTopic(kind kernel.TopicKind, name string) bool {
+	return c.checkTopic(kind, name) == nil
+}
+
+func (c *Client) checkTopic(kind kernel.TopicKind, name string) error {
 	if kind != kernel.Filter && !c.MayReadPlain(name) {
-		return c.Allow(kernel.Read, KindTopic, name)
+		return c.check(kernel.Read, KindTopic, name)
 	}
 	if kind != kernel.Plain {
-		return c.AllowFilter(name)
+		return c.checkFilter(name)
 	}
 	if topic, ok := c.tenant.Table().Topic(kind, name); ok && !topic.Isolated && hasLevels(name) {
-		return c.AllowMQTTName(kernel.Read, name)
+		return c.checkMQTTName(kernel.Read, name)
 	}
 	return nil
 }
 
-// AllowFilter checks that the user may subscribe to an MQTT topic filter.
-func (c *Client) AllowFilter(filter string) error {
-	if err := c.Allow(kernel.Read, KindExchange, kernel.ExchangeTopic); err != nil {
+// checkFilter checks that the user may subscribe to an MQTT topic filter.
+func (c *Client) checkFilter(filter string) error {
+	if err := c.check(kernel.Read, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}
-	return c.AllowMQTTName(kernel.Read, filter)
+	return c.checkMQTTName(kernel.Read, filter)
 }
 
 // AllowSubscription checks that the user may have an MQTT subscription that reads the given
@@ -267,7 +351,7 @@ func (c *Client) allowAlternate(x *kernel.Exchange) error {
 // checkNotSystem refuses a client's publish to a $SYS topic.
 func checkNotSystem(exchange, key string) error {
 	if exchange == kernel.ExchangeTopic && kernel.IsSystem(key) {
-		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "only the broker may publish to $SYS topics")
+		return &denial{kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "only the broker may publish to $SYS topics"), kernel.Write.String()}
 	}
 	return nil
 }

@@ -177,13 +177,16 @@ func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err e
 
 // RewindGroup moves a queue's position in all partitions, backward or forward. Earlier
 // records count as settled and later ones are redelivered. Consumers stay, but acks of
-// in-flight deliveries are ignored. It needs read permission. Errors: CodeNotFound,
-// CodeAccessRefused, CodeInvalid.
+// in-flight deliveries are ignored. It needs read and configure permission. Errors:
+// CodeNotFound, CodeAccessRefused, CodeInvalid.
 func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position) error {
 	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
 		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
 	}
 	return c.withQueue(name, func(ctx context.Context, g shareGroup) error {
+		if err := c.allowRewind(g.Address); err != nil {
+			return err
+		}
 		// A repeated rewind to the end would skip the records published in between.
 		_, err := c.s.ops(g).Rewind(ctx, &datagrouppb.RewindRequest{Group: g.ref(), To: kernelpb.NewPosition(to)}, rpc.Once)
 		return err

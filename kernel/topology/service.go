@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -75,6 +76,7 @@ type Service struct {
 	view       *view.View
 	log        zerolog.Logger
 	limitLog   zerolog.Logger // rate-limited, for limits that clients reach
+	denials    *access.DenialLog
 	ctx        context.Context
 	cancel     context.CancelFunc
 	background sync.WaitGroup
@@ -89,7 +91,7 @@ type Service struct {
 // New returns a service and registers it as the host's OnIdle hook.
 func New(cfg Config) *Service {
 	cfg.Limits = cfg.Limits.withDefaults()
-	s := &Service{cfg: cfg, view: cfg.View, log: cfg.Logger}
+	s := &Service{cfg: cfg, view: cfg.View, log: cfg.Logger, denials: access.NewDenialLog(cfg.Logger)}
 	s.limitLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cleanup.wake = make(chan struct{}, 1)

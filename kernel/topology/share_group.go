@@ -20,7 +20,7 @@ import (
 // queue makes it an ordinary one.
 //
 // All methods in this file require read permission on the group ID, on the group's queue
-// name and on the topic.
+// name and on the topic. Moving or deleting a group also requires configure on its queue name.
 
 // maxKafkaShareGroups limits the groups on a topic to which Kafka may add another.
 const maxKafkaShareGroups = 1000
@@ -36,21 +36,36 @@ type ShareGroupSpec struct {
 	MaxDeliveries int
 }
 
-// allowShareGroupID validates a group ID and checks the permission to read it.
-func (c *Client) allowShareGroupID(name string) error {
+// checkShareGroupID validates a group ID and checks the permission to read it.
+func (c *Client) checkShareGroupID(name string) error {
 	if err := kernel.CheckName(KindGroup, name); err != nil {
 		return err
 	}
 	if (kernel.GroupAddress{Group: name}).IsPrivate() {
 		return kernel.Errorf(kernel.CodeInvalidName, KindGroup, name, "group name '%s' is reserved", name)
 	}
-	return c.Allow(kernel.Read, KindGroup, name)
+	return c.check(kernel.Read, KindGroup, name)
 }
 
 // shareGroupAddress authorizes a group on a topic and returns its address. If an MQTT shared
 // subscription created the group first, it reads the kernel.Linked topic of the same name.
-func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.TopicID) (addr kernel.GroupAddress, err error) {
-	if err := c.allowShareGroupID(name); err != nil {
+func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.TopicID) (kernel.GroupAddress, error) {
+	addr, err := c.checkShareGroup(s, name, id)
+	return addr, c.denied(err)
+}
+
+// movableShareGroup is shareGroupAddress for an operation that changes the group's position.
+func (c *Client) movableShareGroup(s *catalog.State, name string, id kernel.TopicID) (kernel.GroupAddress, error) {
+	addr, err := c.shareGroupAddress(s, name, id)
+	if err != nil {
+		return addr, err
+	}
+	return addr, c.allowRewind(addr)
+}
+
+// checkShareGroup is shareGroupAddress for listings: it reports no denial.
+func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicID) (addr kernel.GroupAddress, err error) {
+	if err := c.checkShareGroupID(name); err != nil {
 		return addr, err
 	}
 	t, ok := s.TopicByID(id)
@@ -58,9 +73,9 @@ func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.Topi
 		return addr, NoTopic(id.String())
 	}
 	addr, _ = view.ExistingGroup(s, kernel.GroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.GroupAddress) bool {
-		return a.Kind != kernel.Filter && c.AllowTopic(a.Kind, a.Topic) == nil
+		return a.Kind != kernel.Filter && c.MayReadTopic(a.Kind, a.Topic)
 	})
-	return addr, cmp.Or(c.AllowGroup(addr), c.checkOwner(t), checkShareable(t))
+	return addr, cmp.Or(c.checkGroup(addr), c.checkOwner(t), checkShareable(t))
 }
 
 // openShareGroup returns a group after creating it or updating its delivery limit. Heartbeats
@@ -88,7 +103,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		case !ok && ch.state.GroupCount(spec.Topic) >= maxKafkaShareGroups:
 			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)", addr.Topic, maxKafkaShareGroups)
 		case !ok:
-			return ch.createGroup(g.topic, catalog.Group{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries})
+			return ch.createGroup(g.topic, catalog.Group{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Creator: c.declarer()})
 		case stale(g):
 			next := *g.Group
 			next.AcquiredLimit = spec.MaxDeliveries
@@ -189,7 +204,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 			if name != "" && g.Address.Group != name {
 				return
 			}
-			if addr, err := c.shareGroupAddress(state, g.Address.Group, plain.ID); err == nil && addr == g.Address {
+			if addr, err := c.checkShareGroup(state, g.Address.Group, plain.ID); err == nil && addr == g.Address {
 				if queries[t.Location] == nil {
 					queries[t.Location] = &query{}
 				}
@@ -239,6 +254,9 @@ func (c *Client) ShareGroupOffsets(name string, topic kernel.TopicID) (partition
 // CodePrecondition if the group has consumers.
 func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int64) error {
 	return c.call(func(ctx context.Context) error {
+		if _, err := c.movableShareGroup(c.s.view.State(), spec.Group, spec.Topic); err != nil {
+			return err
+		}
 		g, err := c.openShareGroup(ctx, spec, false)
 		if err != nil {
 			return err
@@ -254,7 +272,7 @@ func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int
 func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 	return c.call(func(ctx context.Context) error {
 		state := c.s.view.State()
-		addr, err := c.shareGroupAddress(state, name, id)
+		addr, err := c.movableShareGroup(state, name, id) // the next consumer would create it at another position
 		if err != nil {
 			return err
 		}

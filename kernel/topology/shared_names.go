@@ -22,7 +22,15 @@ import (
 // See "Names shared between protocols" in docs/access.md.
 
 // Sender implements route.Sender with a user's permissions. The zero value allows nothing.
-type Sender struct{ Rights *auth.Rights }
+type Sender struct {
+	Rights *auth.Rights
+	// Declarer is the user of a dead letter's Rights, which are nil while that user has no access.
+	// It is empty for the operator.
+	Declarer string
+	// DeadLetter marks the sender of dead letters. No publish has checked its permission on an
+	// exchange, so it needs write on kernel.ExchangeTopic wherever it crosses from there to MQTT.
+	DeadLetter bool
+}
 
 // MayWrite implements route.Sender.
 func (s Sender) MayWrite(name string) bool { return s.Rights.May(kernel.Write, name) }
@@ -34,39 +42,57 @@ func (s Sender) MayPublish(name string) bool {
 
 // MayUseKey implements route.Sender.
 func (s Sender) MayUseKey(key string) bool {
+	if s.DeadLetter {
+		return s.MayPublish(kernel.NameOfKey(key))
+	}
 	return s.Rights.MayName(kernel.Write, kernel.NameOfKey(key))
 }
 
 // Sender returns the current permissions of the client's user for routing.
-func (c *Client) Sender() Sender { return Sender{c.Rights()} }
+func (c *Client) Sender() Sender { return Sender{Rights: c.Rights()} }
 
 // declarer returns kernel.Queue.Declarer for a queue that c declares.
 func (c *Client) declarer() string {
-	_, limited := c.s.view.State().TopicPermission(c.tenant.Name(), c.identity.User, kernel.ExchangeTopic)
-	if c.operator || !limited && c.May(kernel.Write, KindExchange, kernel.ExchangeTopic) {
+	if c.operator {
 		return ""
 	}
 	return c.identity.User
 }
 
-// DeadLetterSender returns the permissions with which a share group's dead letters are routed.
+// succeed returns q with c as its declarer, if the former one was deleted or has no access to the
+// tenant. Otherwise it returns nil. Without it, only deleting the queue would let its dead letters
+// reach MQTT again after an application has changed its user.
+func (c *Client) succeed(q *kernel.Queue) *kernel.Queue {
+	if q.Declarer == "" || c.s.view.Directory().Rights(q.Declarer, c.tenant.Name(), "") != nil {
+		return nil
+	}
+	next := *q
+	next.Declarer = c.declarer()
+	return &next
+}
+
+// DeadLetterSender returns the current permissions with which a share group's dead letters are
+// routed.
 func (s *Service) DeadLetterSender(addr kernel.GroupAddress) Sender {
 	dir := s.view.Directory()
 	g, ok := findGroup(s.view.State(), addr)
 	if !ok {
-		return Sender{}
+		return Sender{DeadLetter: true}
 	}
+	user := g.Creator
 	if g.Route != nil {
-		return Sender{dir.Rights(g.Route.User, addr.Tenant, "")}
+		user = g.Route.User
+	} else if q := view.Declaration(g.topic, g.Group); q != nil {
+		user = q.Declarer
 	}
-	if q := view.Declaration(g.topic, g.Group); q != nil && q.Declarer != "" {
-		return Sender{dir.Rights(q.Declarer, addr.Tenant, "")}
+	if user == "" && g.Route == nil {
+		return Sender{Rights: dir.AllRights(), DeadLetter: true}
 	}
-	return Sender{dir.AllRights()}
+	return Sender{Rights: dir.Rights(user, addr.Tenant, ""), Declarer: user, DeadLetter: true}
 }
 
 // Isolates returns kernel.Topic.Isolated for a plain topic that c creates.
-func (c *Client) Isolates(name string) bool { return c.AllowFilter(name) != nil }
+func (c *Client) Isolates(name string) bool { return c.checkFilter(name) != nil }
 
 // MayReadPlain reports whether the user may read the queue or Kafka topic of a name.
 func (c *Client) MayReadPlain(name string) bool { return c.Rights().May(kernel.Read, name) }
@@ -89,7 +115,7 @@ func (c *Client) SubscriptionKind(name string) kernel.TopicKind {
 // existing one that the user may read, else a new one on the queue or Kafka topic
 // of that name, else on the MQTT topic.
 func (c *Client) resolveQueue(s *catalog.State, addr kernel.GroupAddress) kernel.GroupAddress {
-	addr, found := view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool { return c.AllowTopic(a.Kind, a.Topic) == nil })
+	addr, found := view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool { return c.MayReadTopic(a.Kind, a.Topic) })
 	if found || view.HasFixedKind(addr) {
 		return addr
 	}
@@ -113,7 +139,7 @@ func (c *Client) ResolveSubscription(addr kernel.GroupAddress) kernel.GroupAddre
 	s := c.s.view.State()
 	addr, _ = view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool {
 		topic, _ := s.Topic(a.Tenant, a.Kind, a.Topic)
-		return !topic.Isolated && c.AllowTopic(a.Kind, a.Topic) == nil
+		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic)
 	})
 	return addr
 }

@@ -25,6 +25,7 @@ type Counters struct {
 	Opened         atomic.Uint64 // client connections
 	Closed         atomic.Uint64
 	Refused        atomic.Uint64 // failed authentications and refused connections
+	Denied         atomic.Uint64 // operations refused for lack of a permission
 
 	// Discards counts discarded messages. All protocols of a node share it.
 	Discards *kernel.Discards
@@ -105,9 +106,10 @@ var (
 	descOpened     = desc("connections_opened_total", "Connections opened.", "protocol")
 	descClosed     = desc("connections_closed_total", "Connections closed.", "protocol")
 	descRefused    = desc("connections_refused_total", "Connections refused.", "protocol")
+	descDenied     = desc("permission_denials_total", "Operations refused because the user lacks a permission.", "protocol")
 
 	trafficDescs = []*prometheus.Desc{descReceived, descReceivedB, descDelivered, descDeliveredB, descSettled, descCut,
-		descOpened, descClosed, descRefused}
+		descOpened, descClosed, descRefused, descDenied}
 )
 
 // Describe implements prometheus.Collector.
@@ -120,7 +122,7 @@ func (t *Protocols) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (t *Protocols) Collect(ch chan<- prometheus.Metric) {
 	for p, n := range t.All() {
-		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.HeadersDropped, &n.Opened, &n.Closed, &n.Refused} {
+		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.HeadersDropped, &n.Opened, &n.Closed, &n.Refused, &n.Denied} {
 			ch <- prometheus.MustNewConstMetric(trafficDescs[i], prometheus.CounterValue, float64(v.Load()), string(p))
 		}
 	}

@@ -257,7 +257,7 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 func encodeGroup(v *Group) *pb.Group {
 	m := &pb.Group{
 		Topic: v.Topic[:], Owner: v.Owner, FromStart: v.FromStart, Auto: v.Auto, AcquiredLimit: int64(v.AcquiredLimit),
-		Queue:   encodeQueue(v.Queue),
+		Queue: encodeQueue(v.Queue), Creator: []byte(v.Creator),
 		Address: kernelpb.NewGroupAddress(v.Address), Start: kernelpb.NewPosition(v.Start),
 	}
 	if r := v.Route; r != nil {
@@ -272,7 +272,7 @@ func encodeGroup(v *Group) *pb.Group {
 func decodeGroup(m *pb.Group) Group {
 	v := Group{
 		Topic: kernelpb.TopicID(m.Topic), Owner: m.Owner, FromStart: m.FromStart, Auto: m.Auto,
-		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue),
+		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue), Creator: string(m.Creator),
 		Address: m.Address.Kernel(), Start: m.Start.Kernel(),
 	}
 	if r := m.Route; r != nil {

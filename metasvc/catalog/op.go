@@ -110,11 +110,17 @@ func (s *State) Apply(ops []Op) (*State, Result, error) {
 
 func (op PutExchange) apply(s *State, res *Result) error {
 	x := op.Exchange
-	if old, ok := s.Exchange(x.Tenant, x.Name); ok && !sameExchange(old, &x) {
+	old, exists := s.Exchange(x.Tenant, x.Name)
+	switch {
+	case exists && !sameExchange(old, &x):
 		return kernel.Errorf(kernel.CodeExists, "exchange", x.Name, "already exists with different properties")
+	case exists:
+		x.Created = old.Created
+	case x.Type == kernel.Delayed:
+		x.Created = s.revision
 	}
 	s.exchanges = s.exchanges.Put(join(x.Tenant, x.Name), &x)
-	return res.changed(op)
+	return res.changed(PutExchange{x})
 }
 
 func (op DropExchange) apply(s *State, res *Result) error {

@@ -45,7 +45,7 @@ func (s *State) Write(w io.Writer) error {
 	s.Permissions(func(p *kernel.Permission) { put(PutPermission{*p}) })
 	s.TopicPermissions(func(p *kernel.TopicPermission) { put(PutTopicPermission{*p}) })
 	s.Policies(func(p *kernel.Policy) { put(PutPolicy{*p}) })
-	s.Exchanges(func(x *kernel.Exchange) { put(PutExchange{*x}) })
+	s.Exchanges(func(x *kernel.Exchange) { putCreated(PutExchange{*x}, x.Created) })
 	s.topics.Each(func(e *topicEntry) { putCreated(PutTopic{*e.Topic}, e.created) })
 	s.Groups(func(g *Group) { putCreated(PutGroup{*g}, g.Created) })
 	s.holders.Each(func(h *PutHolder) { put(*h) })

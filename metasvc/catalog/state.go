@@ -31,6 +31,9 @@ type Group struct {
 	Queue *kernel.Queue
 	// Route is set if the group belongs to a topic route. Its Address is the group's.
 	Route *kernel.TopicRoute
+	// Creator takes the place of kernel.Queue.Declarer in a group that a Kafka client or a
+	// publish created, until the group is declared as a queue.
+	Creator string
 	// Created is the revision that created the group. It distinguishes a recreated group from
 	// its predecessor. PutGroup sets it.
 	Created uint64

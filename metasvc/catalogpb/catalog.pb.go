@@ -1502,6 +1502,7 @@ type Group struct {
 	AcquiredLimit int64                  `protobuf:"varint,7,opt,name=acquired_limit,json=acquiredLimit,proto3" json:"acquired_limit,omitempty"`
 	Queue         *Queue                 `protobuf:"bytes,8,opt,name=queue,proto3" json:"queue,omitempty"`
 	Route         *Route                 `protobuf:"bytes,9,opt,name=route,proto3" json:"route,omitempty"`
+	Creator       []byte                 `protobuf:"bytes,10,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1595,6 +1596,13 @@ func (x *Group) GetQueue() *Queue {
 func (x *Group) GetRoute() *Route {
 	if x != nil {
 		return x.Route
+	}
+	return nil
+}
+
+func (x *Group) GetCreator() []byte {
+	if x != nil {
+		return x.Creator
 	}
 	return nil
 }
@@ -2751,7 +2759,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\texclusive\x18\x04 \x01(\bR\texclusive\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\x04R\x05owner\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x1a\n" +
-	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xd1\x02\n" +
+	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xeb\x02\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x126\n" +
 	"\aaddress\x18\x02 \x01(\v2\x1c.trivium.kernel.GroupAddressR\aaddress\x12\x14\n" +
@@ -2762,7 +2770,9 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x04auto\x18\x06 \x01(\bR\x04auto\x12%\n" +
 	"\x0eacquired_limit\x18\a \x01(\x03R\racquiredLimit\x12,\n" +
 	"\x05queue\x18\b \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12,\n" +
-	"\x05route\x18\t \x01(\v2\x16.trivium.catalog.RouteR\x05route\"\xbf\x01\n" +
+	"\x05route\x18\t \x01(\v2\x16.trivium.catalog.RouteR\x05route\x12\x18\n" +
+	"\acreator\x18\n" +
+	" \x01(\fR\acreator\"\xbf\x01\n" +
 	"\x05Route\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x1a\n" +
 	"\btemplate\x18\x02 \x01(\fR\btemplate\x12\x1f\n" +

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"strings"
 
 	"github.com/rs/zerolog"
 
@@ -101,4 +102,19 @@ func topicPermissionFields(p *kernel.TopicPermission) fields {
 
 func (s *Server) policyFields(p *kernel.Policy) fields {
 	return fields{"tenant": p.Tenant, "name": p.Name, "pattern": p.Pattern, "definition": s.cfg.Mapper.Values(p.Definition)}
+}
+
+// auditHashExport logs that the response to a read request reveals the password hashes of so many
+// users. Call it before the response is written.
+func (c *call) auditHashExport(users int) {
+	by := access.Actor{User: c.user.Name, Peer: remoteOf(c.r), Protocol: protocol}
+	access.Audit(&c.s.cfg.Log, by, "user.export_hashes").Str("path", c.r.URL.EscapedPath()).Int("users", users).Msg(access.AuditMessage)
+}
+
+// auditUserListing is auditHashExport for a response that the columns parameter may restrict.
+func (c *call) auditUserListing(users int) {
+	columns := c.r.URL.Query().Get("columns")
+	if columns == "" || strings.Contains(columns, "password_hash") {
+		c.auditHashExport(users)
+	}
 }

@@ -32,7 +32,9 @@ func exportDefinitions(c *call) error {
 	e := c.exporter()
 	e.versions()
 	e.array("users", func(add func(any)) {
-		for _, u := range c.s.broker.Users() {
+		users := c.s.broker.Users()
+		c.auditHashExport(len(users))
+		for _, u := range users {
 			add(exportUser(&u))
 		}
 	})

@@ -39,6 +39,7 @@ func listUsersWithoutPermissions(c *call) error {
 }
 
 func usersOf(c *call, rows []kernel.User) error {
+	c.auditUserListing(len(rows))
 	return list(c, rows, func(u *kernel.User) string { return u.Name }, func(u *kernel.User) any { return describeUser(u) })
 }
 
@@ -48,6 +49,7 @@ func getUser(c *call) error {
 	if err != nil {
 		return errNotFound
 	}
+	c.auditUserListing(1)
 	return writeObject(c, describeUser(&u))
 }
 

@@ -17,6 +17,7 @@ type encoder struct {
 	deliver wire.BasicDeliver
 	getOk   wire.BasicGetOk
 	table   []byte // encoded header table
+	spare   []byte // swapped with table when that is rewritten
 	text    []byte // storage for generated strings
 
 	exchange, key string
@@ -66,6 +67,9 @@ func (e *encoder) appendGetOk(b []byte, k *consumer, tag uint64, d *kernel.Deliv
 func (e *encoder) trim() {
 	if cap(e.table) > keptText {
 		e.table, e.props.Headers = nil, nil
+	}
+	if cap(e.spare) > keptText {
+		e.spare = nil
 	}
 	if cap(e.text) > keptText {
 		e.text = nil
@@ -124,6 +128,42 @@ func (e *encoder) read(v *kernel.View, topic string) {
 		e.props.Flags |= wire.HasHeaders
 		e.props.Headers = e.table
 	}
+	e.renameDedupID()
+}
+
+// renameDedupID gives kernel.HeaderDedup the name kernel.HeaderOriginalDedup. It replaces a header
+// of that name, which the publisher copied from an earlier delivery.
+func (e *encoder) renameDedupID() {
+	table := e.props.Headers
+	if !bytes.Contains(table, bytesOf(kernel.HeaderDedup)) || !hasField(table, kernel.HeaderDedup) {
+		return
+	}
+	out, rest := e.spare[:0], table
+	for w := wire.WalkTable(table); w.Next(); rest = w.Rest() {
+		entry := rest[:len(rest)-len(w.Rest())]
+		switch alias(w.Name) {
+		case kernel.HeaderOriginalDedup:
+		case kernel.HeaderDedup:
+			out = append(out, byte(len(kernel.HeaderOriginalDedup)))
+			out = append(out, kernel.HeaderOriginalDedup...)
+			out = append(out, entry[1+len(w.Name):]...)
+		default:
+			out = append(out, entry...)
+		}
+	}
+	e.table, e.spare = out, e.table
+	e.props.Headers = e.table
+	e.hasRawTable = false
+}
+
+// hasField reports whether an encoded table has an entry of that name.
+func hasField(table []byte, name string) bool {
+	for w := wire.WalkTable(table); w.Next(); {
+		if alias(w.Name) == name {
+			return true
+		}
+	}
+	return false
 }
 
 // header converts one record header. Of several that map to a property, the first wins.

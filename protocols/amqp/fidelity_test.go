@@ -16,7 +16,7 @@ import (
 func TestPropertiesArriveByteForByte(t *testing.T) {
 	names := rapid.SampledFrom([]string{
 		"", "a", "priority", "content-type", "timestamp", "user-id", "mq.qos", "mq.user.a", "mq.amqp", "x-death", "x-first-death-queue",
-		"x-kafka-key", "x-tombstone", "x-mqtt-retain", "x-correlation-id", "x-reply-to-topic", "x-deduplication-id",
+		"x-kafka-key", "x-tombstone", "x-mqtt-retain", "x-correlation-id", "x-reply-to-topic", "x-original-deduplication-id",
 	})
 	values := rapid.SampledFrom([]any{nil, "", "text", "\xff", true, int8(-1), uint16(2), int64(3), 1.5, []byte{1}, wire.Array{"a"}, wire.Table{{Name: "b"}}})
 	rapid.Check(t, func(rt *rapid.T) {

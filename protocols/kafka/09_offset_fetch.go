@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // OffsetFetch, versions 0-10.
@@ -115,6 +116,9 @@ func (c *conn) allOffsets(offsets []consumergroup.Offset) []kmsg.OffsetFetchResp
 	for i := range offsets {
 		o := &offsets[i]
 		if n := len(topics); n == 0 || topics[n-1].TopicID != o.Topic {
+			if t, ok := c.client.TopicByID(o.Topic); ok && !c.client.MayAny(topology.KindTopic, t.Name) {
+				continue // the client did not ask for this topic, so it is not a denial
+			}
 			t, code := c.topicByID(o.Topic)
 			if code != 0 {
 				continue

@@ -7,6 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 )
 
@@ -50,7 +52,7 @@ func (c *conn) listClassicGroups(epoch uint64, req *kmsg.ListGroupsRequest, resp
 		}
 	}
 	for _, d := range list {
-		if !matchesFilter(req.StatesFilter, d.State.String()) || c.authorizeGroup(d.Group) != 0 {
+		if !matchesFilter(req.StatesFilter, d.State.String()) || !c.may(kernel.Read, topology.KindGroup, d.Group) {
 			continue
 		}
 		out := kmsg.NewListGroupsResponseGroup()

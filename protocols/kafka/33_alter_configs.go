@@ -78,7 +78,7 @@ func (c *conn) alterConfigs(r configResource, a *alteration, named map[configRes
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return c.alterGroup(r.name, a.ConfigUpdate)
 	case kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger:
-		if !c.client.HasTag(kernel.TagAdministrator) {
+		if c.client.AllowTag(kernel.TagAdministrator) != nil {
 			return kerr.ClusterAuthorizationFailed.Code, "altering broker configs requires the administrator tag"
 		}
 		if len(a.Changes) == 0 {

@@ -21,7 +21,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 		resp.ErrorCode = kerr.LeaderNotAvailable.Code
 		return
 	}
-	if !c.mayMonitor() {
+	if c.client.AllowTag(monitorTags...) != nil {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		return
 	}

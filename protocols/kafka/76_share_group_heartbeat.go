@@ -123,8 +123,8 @@ func (c *conn) assignShareTopics(group string, config groupConfig, topics []stri
 // read it. Errors: CodeAccessRefused, CodeNotFound.
 func (c *conn) readableTopic(k string) (*kernel.Topic, error) {
 	if name, ok := topicName(k); ok {
-		if !c.client.May(kernel.Read, topology.KindTopic, name) {
-			return nil, kernel.Errorf(kernel.CodeAccessRefused, topology.KindTopic, name, "access to topic '%s' refused for user '%s'", name, c.client.Identity().User)
+		if err := c.client.Allow(kernel.Read, topology.KindTopic, name); err != nil {
+			return nil, err
 		}
 		if t, ok := c.client.Topic(name); ok {
 			if _, ok := visible(t); ok {

@@ -188,6 +188,9 @@ func (c *fakeClient) Close()                      {}
 
 func (c *fakeClient) Home() kernel.Location                        { return kernel.Location{Group: 1} }
 func (c *fakeClient) May(kernel.Action, string, string) bool       { return true }
+func (c *fakeClient) Allow(kernel.Action, string, string) error    { return nil }
+func (c *fakeClient) AllowAny(string, string) error                { return nil }
+func (c *fakeClient) AllowTag(...string) error                     { return nil }
 func (c *fakeClient) MayAny(string, string) bool                   { return true }
 func (c *fakeClient) ShareGroups(string) []topology.ShareGroupInfo { return nil }
 func (c *fakeClient) HasTag(string) bool                           { return true }

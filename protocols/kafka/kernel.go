@@ -49,6 +49,9 @@ type client interface {
 	HasTag(tag string) bool
 	May(act kernel.Action, kind, name string) bool
 	MayAny(kind, name string) bool
+	Allow(act kernel.Action, kind, name string) error
+	AllowAny(kind, name string) error
+	AllowTag(tags ...string) error
 
 	Topic(name string) (*kernel.Topic, bool)
 	TopicByID(id kernel.TopicID) (*kernel.Topic, bool)

@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -8,28 +10,29 @@ import (
 )
 
 // authorize returns 0 if the user has the permission act on a resource, and an error
-// code otherwise.
+// code otherwise. The kernel logs and counts a denial.
 func (c *conn) authorize(act kernel.Action, kind, name string) int16 {
-	if err := c.awaitLease(); err != nil || !c.client.May(act, kind, name) {
-		return refusal(kind, err)
+	if err := c.awaitLease(); err != nil {
+		return resourceCode(kind, err)
 	}
-	return 0
+	return resourceCode(kind, c.client.Allow(act, kind, name))
 }
 
-// authorizeAny returns 0 if the user has any permission on a resource, and an error
-// code otherwise.
+// authorizeAny is authorize for an operation that any permission allows.
 func (c *conn) authorizeAny(kind, name string) int16 {
-	if err := c.awaitLease(); err != nil || !c.client.MayAny(kind, name) {
-		return refusal(kind, err)
+	if err := c.awaitLease(); err != nil {
+		return resourceCode(kind, err)
 	}
-	return 0
+	return resourceCode(kind, c.client.AllowAny(kind, name))
 }
 
-// refusal returns the code for err, or for a missing permission if err is nil.
-func refusal(kind string, err error) int16 {
-	if err == nil {
-		err = &kernel.Error{Code: kernel.CodeAccessRefused}
-	}
+// may is authorize for listings, where a missing permission is not a denial.
+func (c *conn) may(act kernel.Action, kind, name string) bool {
+	return c.awaitLease() == nil && c.client.May(act, kind, name)
+}
+
+// resourceCode returns the code for err, which may be nil.
+func resourceCode(kind string, err error) int16 {
 	if kind == topology.KindGroup {
 		return groupCode(err)
 	}
@@ -42,10 +45,8 @@ func (c *conn) authorizeGroup(name string) int16 {
 	return c.authorize(kernel.Read, topology.KindGroup, name)
 }
 
-// mayMonitor reports whether the user may see broker configs and log directories.
-func (c *conn) mayMonitor() bool {
-	return c.client.HasTag(kernel.TagAdministrator) || c.client.HasTag(kernel.TagMonitoring)
-}
+// monitorTags are the tags that allow a user to see broker configs and log directories.
+var monitorTags = []string{kernel.TagAdministrator, kernel.TagMonitoring}
 
 // Authorized operations (KIP-430) are a bit field indexed by kmsg.ACLOperation.
 const (
@@ -64,7 +65,7 @@ func (c *conn) topicOperations(kafkaName string) (ops int32) {
 		permission kernel.Action
 		ops        int32
 	}{{kernel.Read, 1 << kmsg.ACLOperationRead}, {kernel.Write, 1 << kmsg.ACLOperationWrite}, {kernel.Configure, opsConfigure}} {
-		if c.authorize(grant.permission, topology.KindTopic, name) == 0 {
+		if c.may(grant.permission, topology.KindTopic, name) {
 			ops |= grant.ops | opsDescribe
 		}
 	}
@@ -75,7 +76,7 @@ func (c *conn) topicOperations(kafkaName string) (ops int32) {
 // user can alter it over the Kafka protocol.
 func (c *conn) clusterOperations() int32 {
 	ops := int32(1 << kmsg.ACLOperationIdempotentWrite)
-	if c.mayMonitor() {
+	if slices.ContainsFunc(monitorTags, c.client.HasTag) {
 		ops |= opsDescribe
 	}
 	return ops

@@ -87,7 +87,7 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	if group == nil || kernel.CheckName(topology.KindGroup, *group) != nil || member == nil || *member == "" || len(*member) > maxShareMemberID {
 		return nil, newShareError(kerr.InvalidRequest, "the group ID or member ID is invalid")
 	}
-	if !c.client.May(kernel.Read, topology.KindGroup, *group) {
+	if c.client.Allow(kernel.Read, topology.KindGroup, *group) != nil {
 		return nil, newShareError(kerr.GroupAuthorizationFailed, "access to group '%s' refused", *group)
 	}
 	key := shareSessionKey{*group, *member}

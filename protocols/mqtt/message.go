@@ -30,6 +30,9 @@ type message struct {
 	fromKafka       bool   // the broker republished a Kafka record
 	seen            uint64 // bit set of the non-repeatable properties already written
 	name            []byte // buffer of a rewritten topic name
+
+	hasID     bool     // the record has a deduplication ID
+	copiedIDs [][2]int // start and end in props of the publisher's kernel.HeaderOriginalDedup properties
 }
 
 // fromView decodes a stored record that was read from topic.
@@ -42,6 +45,7 @@ func (m *message) fromView(v *kernel.View, topic string, v5 bool) {
 			m.header(name, value)
 		}
 	}
+	m.dropCopiedIDs()
 	m.payload = v.Value
 	m.offerReply()
 	m.address(topic)
@@ -54,6 +58,7 @@ func (m *message) fromRecord(r *kernel.Record, name string, v5 bool) {
 	for i := range r.Headers {
 		m.header(bytesOf(r.Headers[i].Key), r.Headers[i].Value)
 	}
+	m.dropCopiedIDs()
 	m.payload = r.Value
 	m.offerReply()
 	if m.route == nil && !m.hasExchange && !m.hasQoS {
@@ -90,6 +95,14 @@ func (m *message) header(name, value []byte) {
 		id = wire.PropContentType
 	case kernel.HeaderReplyToTopic:
 		id = wire.PropResponseTopic
+	case kernel.HeaderDedup:
+		m.hasID = true
+		name = bytesOf(kernel.HeaderOriginalDedup)
+	case kernel.HeaderOriginalDedup:
+		start := len(m.props)
+		m.user(name, value)
+		m.copiedIDs = append(m.copiedIDs, [2]int{start, len(m.props)})
+		return
 	case kernel.HeaderReplyTo:
 		if m.replyTo == nil {
 			m.replyTo = value
@@ -108,6 +121,23 @@ func (m *message) header(name, value []byte) {
 		return
 	}
 	m.user(name, value)
+}
+
+// dropCopiedIDs removes the kernel.HeaderOriginalDedup properties that the publisher copied from
+// an earlier delivery, if the message's own deduplication ID is delivered under that name.
+func (m *message) dropCopiedIDs() {
+	if !m.hasID || len(m.copiedIDs) == 0 {
+		return
+	}
+	kept, next, expiryAt := m.props[:0], 0, m.expiryAt
+	for _, id := range m.copiedIDs {
+		kept = append(kept, m.props[next:id[0]]...)
+		next = id[1]
+		if expiryAt > id[0] {
+			m.expiryAt -= id[1] - id[0]
+		}
+	}
+	m.props = append(kept, m.props[next:]...)
 }
 
 // offerReply derives a Response Topic from the reply_to of a request from another protocol.

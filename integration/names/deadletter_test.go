@@ -1,0 +1,258 @@
+package names
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+)
+
+// ownBroker has users talk to a new broker until the test ends, for tests of the log and of
+// metrics. The test must not be parallel.
+func ownBroker(t *testing.T, args ...string) *harness.Broker {
+	t.Helper()
+	b, before := harness.Start(t, args...), shared
+	shared = b.Addresses
+	t.Cleanup(func() { shared = before })
+	return b
+}
+
+// metric returns the value of a series, or 0 if it is missing.
+func metric(t *testing.T, series string) int {
+	t.Helper()
+	resp, err := http.Get("http://" + shared.HTTP + "/metrics")
+	harness.Must(t, err)
+	defer resp.Body.Close()
+	page, err := io.ReadAll(resp.Body)
+	harness.Must(t, err)
+	for line := range strings.Lines(string(page)) {
+		if value, ok := strings.CutPrefix(line, series+" "); ok {
+			n, err := strconv.Atoi(strings.TrimSpace(value))
+			harness.Must(t, err)
+			return n
+		}
+	}
+	return 0
+}
+
+const deniedDeadLetters = "trivium_dead_letters_denied_total"
+
+func awaitMetric(t *testing.T, series string, want int) {
+	t.Helper()
+	harness.Wait(t, harness.Timeout, fmt.Sprintf("%s is %d", series, want), func() bool { return metric(t, series) == want })
+}
+
+// grant sets a user's write permission, and allows it to configure and read everything.
+func (u user) grant(t *testing.T, write string) {
+	t.Helper()
+	put(t, "permissions/%2F/"+string(u), object{"configure": ".*", "write": write, "read": ".*"})
+}
+
+// unlimitedUser creates a user with all permissions and no topic permission.
+func unlimitedUser(t *testing.T) user {
+	t.Helper()
+	name := harness.Name("app")
+	put(t, "users/"+name, object{"password": name, "tags": "management"})
+	user(name).grant(t, ".*")
+	return user(name)
+}
+
+// notTopic matches every name that these tests use, except amq.topic.
+const notTopic = `^(?!amq\.topic$)`
+
+func expireTo(exchange, key string) amqp.Table {
+	return amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": key}
+}
+
+func TestDeadLetterNeedsWriteOnSharedName(t *testing.T) {
+	slow.Skip(t)
+	b, u := ownBroker(t), unlimitedUser(t)
+	u.grant(t, `^amq\.(topic|default)$`)
+	harness.Must(t, full.declare(t, "payroll", nil))
+	worker := full.subscriber(t, "$queue/payroll", true)
+	harness.Must(t, u.declare(t, "source", expireTo("amq.topic", "payroll")))
+	harness.Must(t, u.enqueue(t, "source", "raise"))
+
+	awaitMetric(t, deniedDeadLetters, 1)
+	harness.Must(t, full.enqueue(t, "payroll", "salary"))
+	equal(t, "queue payroll", worker.await(t, "salary"), "salary")
+	harness.Wait(t, harness.Timeout, "the dead letter is logged", func() bool { return strings.Contains(b.Output(), "the message is kept") })
+	if _, err := full.channel(t).QueueDelete("source", false, true, false); err == nil {
+		t.Error("deleting the source with if-empty succeeded, want it refused for the kept dead letter")
+	}
+
+	u.grant(t, ".*")
+	equal(t, "queue payroll with the permission", worker.await(t, "raise"), "salary", "raise")
+	if got := metric(t, deniedDeadLetters); got != 1 {
+		t.Errorf("%s = %d, want 1", deniedDeadLetters, got)
+	}
+	if got := b.Discards(t); len(got) > 0 {
+		t.Errorf("discards = %v, want none", got)
+	}
+}
+
+func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
+	slow.Skip(t)
+	ownBroker(t)
+	exchange := func(t *testing.T, kind string, args amqp.Table) string {
+		name := harness.Name("dlx")
+		harness.Must(t, full.channel(t).ExchangeDeclare(name, kind, true, false, false, false, args))
+		return name
+	}
+	// Each way has u declare source, whose messages expire towards the MQTT topic of that name.
+	for way, declare := range map[string]func(t *testing.T, u user, source, name string){
+		"amq.topic": func(t *testing.T, u user, source, name string) {
+			harness.Must(t, u.declare(t, source, expireTo("amq.topic", name)))
+		},
+		"default exchange": func(t *testing.T, u user, source, name string) {
+			harness.Must(t, u.declare(t, source, expireTo("", name)))
+		},
+		"policy": func(t *testing.T, u user, source, name string) {
+			harness.Must(t, u.declare(t, source, nil))
+			expireByPolicy(t, source, name)
+		},
+		"policy on a queue that a publish created": func(t *testing.T, u user, source, name string) {
+			expireByPolicy(t, source, name)
+		},
+		"exchange binding": func(t *testing.T, u user, source, name string) {
+			dlx := exchange(t, "fanout", nil)
+			harness.Must(t, full.channel(t).ExchangeBind("amq.topic", "", dlx, false, nil))
+			harness.Must(t, u.declare(t, source, expireTo(dlx, name)))
+		},
+		"alternate exchange": func(t *testing.T, u user, source, name string) {
+			dlx := exchange(t, "direct", amqp.Table{"alternate-exchange": "amq.topic"})
+			harness.Must(t, u.declare(t, source, expireTo(dlx, name)))
+		},
+		"delayed exchange": func(t *testing.T, u user, source, name string) {
+			dlx := exchange(t, "x-delayed-message", amqp.Table{"x-delayed-type": "fanout"})
+			harness.Must(t, full.channel(t).ExchangeBind("amq.topic", "", dlx, false, nil))
+			harness.Must(t, u.declare(t, source, expireTo(dlx, name)))
+		},
+	} {
+		t.Run(way, func(t *testing.T) {
+			u, source, name := unlimitedUser(t), harness.Name("source"), harness.Name("door")
+			devices := []*session{full.subscriber(t, name, true), full.subscriber(t, name, false)}
+			send := func(body string) {
+				harness.PublishConfirmed(t, u.channel(t), "", source, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"x-delay": 10}})
+			}
+			expect := func(bodies ...string) {
+				t.Helper()
+				for _, s := range devices {
+					equal(t, "messages for "+s.id, s.await(t, bodies...), bodies...)
+				}
+			}
+			declare(t, u, source, name)
+			send("before")
+			expect("before")
+
+			denied := metric(t, deniedDeadLetters)
+			u.grant(t, notTopic)
+			send("kept")
+			awaitMetric(t, deniedDeadLetters, denied+1)
+			full.publish(t, name, "marker")
+			expect("before", "marker")
+
+			u.grant(t, ".*")
+			expect("before", "marker", "kept")
+		})
+	}
+}
+
+// expireByPolicy has the messages of a queue expire at once to amq.topic.
+func expireByPolicy(t *testing.T, queue, key string) {
+	t.Helper()
+	put(t, "policies/%2F/"+queue, object{"pattern": "^" + queue + "$", "definition": object{
+		"message-ttl": 0, "dead-letter-exchange": "amq.topic", "dead-letter-routing-key": key,
+	}})
+}
+
+func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
+	slow.Skip(t)
+	ownBroker(t)
+	u, device := unlimitedUser(t), full.subscriber(t, "door", true)
+	u.grant(t, notTopic)
+	put(t, "policies/%2F/dead", object{"pattern": "workers", "definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"}})
+	harness.Must(t, full.produce(t, "jobs", "first"))
+	consumer := u.kafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+	harness.Wait(t, harness.Timeout, "the share group exists", func() bool {
+		return full.request(t, http.MethodGet, "queues/%2F/$share%2Fworkers%2Fjobs", nil) == http.StatusOK ||
+			full.request(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs", nil) == http.StatusOK
+	})
+	harness.Must(t, full.produce(t, "jobs", "open"))
+	records, err := harness.Records(limited(t), consumer, 1)
+	harness.Must(t, err)
+	records[0].Ack(kgo.AckReject)
+	harness.Must(t, consumer.FlushAcks(limited(t)))
+
+	awaitMetric(t, deniedDeadLetters, 1)
+	u.grant(t, ".*")
+	equal(t, "messages for the device", device.await(t, "open"), "open")
+}
+
+func TestDeadLettersOfDeletedDeclarerWaitForNextDeclarer(t *testing.T) {
+	slow.Skip(t)
+	ownBroker(t)
+	u, device := unlimitedUser(t), full.subscriber(t, "door", true)
+	harness.Must(t, u.declare(t, "source", expireTo("amq.topic", "door")))
+	full.request(t, http.MethodDelete, "users/"+string(u), nil)
+	harness.Must(t, full.enqueue(t, "source", "kept"))
+	awaitMetric(t, deniedDeadLetters, 1)
+
+	harness.Must(t, unlimitedUser(t).declare(t, "source", expireTo("amq.topic", "door")))
+	equal(t, "messages for the device", device.await(t, "kept"), "kept")
+}
+
+func TestKeptDeadLettersDelayNeitherOrdinaryBindingsNorDeletion(t *testing.T) {
+	slow.Skip(t)
+	b, u := ownBroker(t), unlimitedUser(t)
+	device, ch := full.subscriber(t, "door", true), full.channel(t)
+	harness.Must(t, u.declare(t, "source", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic"}))
+	harness.Must(t, ch.QueueBind("source", "", "amq.fanout", false, nil))
+	harness.Must(t, full.declare(t, "parked", nil))
+	harness.Must(t, ch.QueueBind("parked", "failed", "amq.topic", false, nil))
+	u.grant(t, "^$")
+
+	const kept = 600 // more than one batch
+	for range kept {
+		harness.Must(t, ch.Publish("amq.fanout", "door", false, false, amqp.Publishing{}))
+	}
+	harness.PublishConfirmed(t, ch, "amq.fanout", "failed", amqp.Publishing{Body: []byte("ordinary")})
+	parked, err := ch.Consume("parked", "", true, false, false, false, nil)
+	harness.Must(t, err)
+	harness.Receive(t, parked)
+	awaitMetric(t, deniedDeadLetters, kept)
+
+	_, err = ch.QueueDelete("source", false, false, false)
+	harness.Must(t, err)
+	harness.Wait(t, harness.Timeout, "the kept dead letters are counted as deleted", func() bool { return b.Discards(t)["deleted"] == kept })
+	equal(t, "messages for the device", device.received())
+}
+
+func TestQueueImportedAtStartupDeadLettersToMQTT(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "definitions.json")
+	harness.Must(t, os.WriteFile(file, []byte(`{"queues": [{"name": "source", "vhost": "/", "durable": true, "auto_delete": false,
+		"arguments": {"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "door"}}]}`), 0o600))
+	ownBroker(t, "--definitions-file", file)
+	device := full.subscriber(t, "door", true)
+	harness.Must(t, full.enqueue(t, "source", "open"))
+	device.await(t, "open")
+}
+
+func TestShareAddressNeedsWriteOnDeadLetterExchange(t *testing.T) {
+	u, topic := unlimitedUser(t), harness.Name("jobs")
+	u.grant(t, notTopic)
+	harness.Must(t, full.declare(t, topic, nil))
+	if u.declare(t, "$share/g/"+topic, expireTo("amq.topic", "door")) == nil {
+		t.Error("the declaration succeeded, want it refused without write on the dead-letter exchange")
+	}
+}
