@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -42,6 +44,9 @@ func StartBinary(t testing.TB, bin string, args ...string) *Broker {
 	Must(t, err)
 	b := &Broker{Addresses: at, Dir: t.TempDir(), t: t}
 	b.process = process{bin: bin, args: append(serveArguments(at, b.Dir), args...)}
+	if slices.Contains(args, "--log-level") { // the level may hide the ready line
+		b.readyURL = "http://" + at.HTTP + "/health/ready"
+	}
 	t.Cleanup(func() {
 		b.kill()
 		if t.Failed() {
@@ -131,6 +136,8 @@ func freeAddresses() (at Addresses, err error) {
 
 // process is a restartable broker process.
 type process struct {
+	readyURL string // if set, start polls it instead of waiting for the ready line
+
 	bin  string
 	args []string
 	env  []string       // nil inherits the test's environment
@@ -164,8 +171,12 @@ func (p *process) start() error {
 	}()
 	timer := time.NewTimer(startTimeout)
 	defer timer.Stop()
+	var ready <-chan struct{} = out.ready
+	if p.readyURL != "" {
+		ready = pollReady(p.readyURL, done)
+	}
 	select {
-	case <-out.ready:
+	case <-ready:
 		return nil
 	case <-done:
 		return fmt.Errorf("broker ended before it was ready: %w\n%s", p.err, out.tail())
@@ -173,6 +184,28 @@ func (p *process) start() error {
 		p.kill()
 		return fmt.Errorf("broker not ready after %v\n%s", startTimeout, out.tail())
 	}
+}
+
+// pollReady returns a channel that is closed once url answers 200. It gives up when stop is closed.
+func pollReady(url string, stop <-chan struct{}) <-chan struct{} {
+	ready := make(chan struct{})
+	go func() {
+		for {
+			if resp, err := http.Get(url); err == nil {
+				_ = resp.Body.Close()
+				if resp.StatusCode == http.StatusOK {
+					close(ready)
+					return
+				}
+			}
+			select {
+			case <-stop:
+				return
+			case <-time.After(20 * time.Millisecond):
+			}
+		}
+	}()
+	return ready
 }
 
 // kill ends the process, if there is one, with SIGKILL and waits for it.

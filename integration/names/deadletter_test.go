@@ -185,8 +185,7 @@ func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
 	harness.Must(t, full.produce(t, "jobs", "first"))
 	consumer := u.kafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	harness.Wait(t, harness.Timeout, "the share group exists", func() bool {
-		return full.request(t, http.MethodGet, "queues/%2F/$share%2Fworkers%2Fjobs", nil) == http.StatusOK ||
-			full.request(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs", nil) == http.StatusOK
+		return full.request(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs", nil) == http.StatusOK
 	})
 	harness.Must(t, full.produce(t, "jobs", "open"))
 	records, err := harness.Records(limited(t), consumer, 1)
