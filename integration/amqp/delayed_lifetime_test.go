@@ -16,6 +16,7 @@ func TestDelayedMessagesEndWithTheirExchange(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+	must(t, ch.Confirm(false))
 	x, q := delayedQueue(t, ch, "fanout", "", nil)
 	other, otherQueue := delayedQueue(t, ch, "fanout", "", nil)
 	harness.PublishConfirmed(t, ch, other, "", delayedBy(3000, "other"))
@@ -73,6 +74,7 @@ func TestDeadLetterCycleThroughDelayedExchangeEnds(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", retryQueue(t, ch, amqp.Table{"x-message-ttl": 0}), delayedBy(10, "job"))
 	harness.Wait(t, harness.Timeout, "the message is dropped as a cycle", func() bool { return b.Discards(t)["delayed_failed"] == 1 })
 }

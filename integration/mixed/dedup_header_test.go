@@ -17,6 +17,7 @@ import (
 func TestRetryWithCopiedHeadersIsStored(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "work")
 	for _, id := range []any{"order-1", int32(7)} { // a number makes the broker store the table as it is
 		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Headers: amqp.Table{dedupID: id}})
@@ -53,6 +54,7 @@ func TestDeduplicationIDIsRenamedInEveryDelivery(t *testing.T) {
 		return got
 	}
 	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
 	types := []string{"classic", "quorum", "stream"}
 	for _, kind := range types {
 		_, err := ch.QueueDeclare(kind, true, false, false, false, amqp.Table{"x-queue-type": kind})
