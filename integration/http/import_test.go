@@ -130,3 +130,21 @@ func cpuSeconds(t testing.TB, at harness.Addresses) float64 {
 	}
 	return 0
 }
+
+func TestImportOfManyVHosts(t *testing.T) {
+	slow.Skip(t)
+	const n = 2500
+	var vhosts, queues []string
+	for i := range n {
+		vhosts = append(vhosts, fmt.Sprintf(`{"name":"tenant-%d"}`, i))
+	}
+	for _, i := range []int{0, n - 1} {
+		queues = append(queues, fmt.Sprintf(`{"name":"q","vhost":"tenant-%d","durable":true}`, i))
+	}
+	g := guest(harness.Start(t).Addresses)
+	g.must(t, "POST", "/api/definitions", fmt.Sprintf(`{"vhosts":[%s],"queues":[%s]}`, strings.Join(vhosts, ","), strings.Join(queues, ",")))
+	if got := len(get[struct{ VHosts []object }](t, g, "/api/definitions").VHosts); got != n+1 {
+		t.Errorf("got %d vhosts, want %d", got, n+1)
+	}
+	g.must(t, "GET", fmt.Sprintf("/api/queues/tenant-%d/q", n-1), "")
+}

@@ -59,25 +59,39 @@ func (s *Service) updateTenant(ctx context.Context, name string, fn func(*contro
 // description, tags and default queue type. It leaves the quotas unchanged; see
 // SetTenantQuotas. A new tenant has no permissions. Errors: CodeInvalidName.
 func (s *Service) PutTenant(ctx context.Context, t kernel.Tenant) error {
-	if err := kernel.CheckName("tenant", t.Name); err != nil {
-		return err
-	}
-	return s.updateTenant(ctx, t.Name, func(tx *controller.Tx, old *kernel.Tenant) error {
-		if old != nil {
-			t.Quotas, t.Home = old.Quotas, old.Home
-		} else {
-			t.Quotas, t.Home = nil, newHome(tx.State)
-			tx.Add(view.SetCreated(t.Name, tx.State.Revision()+1))
-		}
-		tx.Add(catalog.PutTenant{Tenant: t})
-		return nil
-	})
+	return s.PutTenants(ctx, []kernel.Tenant{t})
 }
 
-// newHome returns the ready data group that is home to the fewest tenants.
-func newHome(s *catalog.State) (home uint32) {
-	tenants := make(map[uint32]int)
-	s.Tenants(func(t *kernel.Tenant) { tenants[t.Home]++ })
+// PutTenants is PutTenant for several tenants in one commit. It puts all of them or none.
+func (s *Service) PutTenants(ctx context.Context, tenants []kernel.Tenant) error {
+	for _, t := range tenants {
+		if err := kernel.CheckName("tenant", t.Name); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+		homes := make(map[uint32]int)
+		tx.State.Tenants(func(t *kernel.Tenant) { homes[t.Home]++ })
+		for _, t := range tenants {
+			tx.Lock(t.Name)
+			if old, ok := tx.State.Tenant(t.Name); ok {
+				t.Quotas, t.Home = old.Quotas, old.Home
+			} else {
+				t.Quotas, t.Home = nil, newHome(tx.State, homes)
+				homes[t.Home]++
+				tx.Add(view.SetCreated(t.Name, tx.State.Revision()+1))
+			}
+			tx.Add(catalog.PutTenant{Tenant: t})
+		}
+		return nil
+	})
+	return err
+}
+
+// newHome returns the ready data group with the lowest count in tenants.
+func newHome(s *catalog.State, tenants map[uint32]int) (home uint32) {
 	s.DataGroups(func(g *catalog.DataGroup) {
 		if g.Ready && (home == 0 || tenants[g.ID] < tenants[home]) {
 			home = g.ID

@@ -15,6 +15,7 @@ type update struct {
 	view          *View
 	before, after *catalog.State
 	tenants       map[string]*Tenant
+	tenantsCopied bool
 	drafts        map[*Tenant]*draft
 	access        bool // users, tenants or permissions changed
 }
@@ -108,15 +109,24 @@ func (u *update) putTenant(name string) {
 	t := &Tenant{view: u.view, name: name, home: spec.Home, created: created(u.after, name)}
 	t.table.Store(route.New(name))
 	t.routes.Store(&pmap.Map[*catalog.Group]{})
-	u.tenants = maps.Clone(u.tenants)
+	u.copyTenants()
 	u.tenants[name] = t
+}
+
+// copyTenants makes u.tenants writable. The published map is shared with readers.
+func (u *update) copyTenants() {
+	if !u.tenantsCopied {
+		u.tenants = maps.Clone(u.tenants)
+		u.tenantsCopied = true
+	}
 }
 
 func (u *update) dropTenant(name string) {
 	if t, ok := u.tenants[name]; ok {
 		*u.draft(name) = draft{table: route.New(name)}
 		t.dropped.Store(true)
-		u.tenants, u.access = maps.Clone(u.tenants), true
+		u.access = true
+		u.copyTenants()
 		delete(u.tenants, name)
 	}
 }

@@ -50,6 +50,7 @@ func importDefinitions(c *call) error {
 	if err != nil {
 		return err
 	}
+	c.keep(0) // the turn bounds the rest, and a long import must not block the user's other requests
 	if len(c.args) > 0 {
 		t, err := c.s.topology.Tenant(c.args[0])
 		if err != nil {
@@ -167,19 +168,23 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
 		if _, ok := limits[kernel.QuotaQueues]; ok {
-			if err := p.s.topology.SetTenantQuotas(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }); err != nil {
+			if err := p.setLimits(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }); err != nil {
 				return withObject("vhost", vhost, err)
 			}
 		}
 	}
 	err := p.applyTopology(ctx, audit, connect)
 	for vhost, limits := range p.vhostLimits {
-		// Also after a failure or a disconnect, so that the limit does not stay lifted.
-		if failed := p.s.topology.SetTenantQuotas(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
+		// Also after a failure or a shutdown, so that the limit does not stay lifted.
+		if failed := p.setLimits(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
 			return withObject("vhost", vhost, failed)
 		}
 	}
 	return err
+}
+
+func (p *importPlan) setLimits(ctx context.Context, vhost string, change func(kernel.Quotas) kernel.Quotas) error {
+	return retry(ctx, func() error { return p.s.topology.SetTenantQuotas(ctx, vhost, change) })
 }
 
 func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
@@ -191,11 +196,8 @@ func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 	if err != nil {
 		return err
 	}
-	for _, t := range p.vhosts {
-		if err := retry(ctx, func() error { return p.s.topology.PutTenant(ctx, t) }); err != nil {
-			return withObject("vhost", t.Name, err)
-		}
-		p.progress.step()
+	if err := putAll(ctx, p.vhosts, p.s.topology.PutTenants, func(*kernel.Tenant) { p.progress.step() }); err != nil {
+		return err
 	}
 	// Topic permissions precede the permissions that they restrict.
 	err = putAll(ctx, p.topicPermissions, node.PutTopicPermissions, func(v *kernel.TopicPermission) {
@@ -232,7 +234,7 @@ func (p *importPlan) applyPolicies(ctx context.Context, audit *auditEntry) error
 }
 
 const (
-	// importBatch is how many users, permissions or policies share a commit.
+	// importBatch is how many users, virtual hosts, permissions or policies share a commit.
 	importBatch = 1000
 	// importAttempts is how often an import tries a change that times out.
 	importAttempts = 5

@@ -10,7 +10,7 @@ import (
 // pprofPath is the prefix of the Go runtime's profiles.
 const pprofPath = "/debug/pprof/"
 
-// profileMemory is reserved for building one profile.
+// profileMemory is reserved for a snapshot such as the heap profile.
 const profileMemory = 16 << 20
 
 // profile serves the profiles of the node that received the request, to administrators.
@@ -19,7 +19,7 @@ func profile(c *call) error {
 	if err := c.authorize(roleNodeAdministrator); err != nil {
 		return err
 	}
-	if err := c.reserve(profileMemory); err != nil {
+	if err := c.admit(); err != nil {
 		return err
 	}
 	w, r := c.w, c.r
@@ -31,6 +31,9 @@ func profile(c *call) error {
 	case "trace":
 		pprof.Trace(w, r)
 	default:
+		if err := c.reserve(profileMemory); err != nil {
+			return err
+		}
 		pprof.Index(w, r)
 	}
 	return nil
