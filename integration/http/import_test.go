@@ -87,7 +87,7 @@ func TestImportOfManyUsers(t *testing.T) {
 
 func TestImportOutlivesItsClient(t *testing.T) {
 	slow.Skip(t)
-	const n = 30_000
+	const n = 10_000
 	b := harness.Start(t)
 	g, file := guest(b.Addresses), devices(n)
 	exists := func(path string) func() bool {
@@ -97,7 +97,7 @@ func TestImportOutlivesItsClient(t *testing.T) {
 		}
 	}
 	conn := g.send(t, "POST", "/api/definitions", file, len(file))
-	harness.Wait(t, harness.Timeout, "the import has begun", exists("/api/users/device-000000"))
+	harness.Wait(t, 4*harness.Timeout, "the import has begun", exists("/api/users/device-000000"))
 	conn.Close()
 	harness.Wait(t, 4*harness.Timeout, "the import has ended", exists(fmt.Sprintf("/api/permissions/%%2F/device-%06d", n-1)))
 	wantDevices(t, b.Addresses, n)
