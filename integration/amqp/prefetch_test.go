@@ -7,6 +7,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 func receiveN(t *testing.T, deliveries <-chan amqp091.Delivery, n int) (last amqp091.Delivery) {
@@ -26,8 +27,26 @@ func wantReady(t *testing.T, when string, ch *amqp091.Channel, q string, want in
 
 func TestNoAckConsumerWaitsForGlobalPrefetch(t *testing.T) {
 	t.Parallel()
+	testNoAckConsumerWaits(t, shared)
+}
+
+// The consumers run on a node that does not lead their queues.
+func TestPrefetchThroughFollower(t *testing.T) {
+	ownOnly(t)
+	slow.Skip(t)
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1})
+	leader, err := c.Leader(harness.Timeout)
+	must(t, err)
+	follower := c.Nodes[leader.ID%3]
+	testNoAckConsumerWaits(t, follower.Addresses)
+	testBurstStays(t, follower.Addresses, 0, false)
+}
+
+func testNoAckConsumerWaits(t *testing.T, at harness.Addresses) {
 	for _, noAckFirst := range []bool{false, true} {
-		ch, publisher := newChannel(t), newChannel(t)
+		_, ch := at.DialAMQP(t)
+		_, publisher := at.DialAMQP(t)
 		acked, unacked := newQueue(t, ch), newQueue(t, ch)
 		var noAck <-chan amqp091.Delivery
 		if noAckFirst {
@@ -104,22 +123,26 @@ func TestBurstStaysWithHigherPriority(t *testing.T) {
 	for _, priority := range []int32{-1, 0, 1} {
 		for _, global := range []bool{false, true} {
 			t.Run(fmt.Sprintf("priority=%d,global=%v", priority, global), func(t *testing.T) {
-				c := connectionOf(t)
-				ch, publisher := channel(t, c), txChannel(t, c)
-				q := newQueue(t, ch)
-				must(t, ch.Qos(100, 0, global))
-				preferred, err := ch.Consume(q, "", false, false, false, false, args{"x-priority": priority})
-				must(t, err)
-				standby := consumeWith(t, channel(t, c), q, 200, args{"x-priority": priority - 1})
-				for i := range 110 {
-					send(t, publisher, "", q, fmt.Sprint(i))
-				}
-				must(t, publisher.TxCommit())
-				if got := string(harness.Receive(t, standby).Body); got != "100" {
-					t.Fatalf("the standby's first message is %s, want 100", got)
-				}
-				receiveN(t, preferred, 100)
+				testBurstStays(t, shared, priority, global)
 			})
 		}
 	}
+}
+
+func testBurstStays(t *testing.T, at harness.Addresses, priority int32, global bool) {
+	c, _ := at.DialAMQP(t)
+	ch, publisher := channel(t, c), txChannel(t, c)
+	q := newQueue(t, ch)
+	must(t, ch.Qos(100, 0, global))
+	preferred, err := ch.Consume(q, "", false, false, false, false, args{"x-priority": priority})
+	must(t, err)
+	standby := consumeWith(t, channel(t, c), q, 200, args{"x-priority": priority - 1})
+	for i := range 110 {
+		send(t, publisher, "", q, fmt.Sprint(i))
+	}
+	must(t, publisher.TxCommit())
+	if got := string(harness.Receive(t, standby).Body); got != "100" {
+		t.Fatalf("the standby's first message is %s, want 100", got)
+	}
+	receiveN(t, preferred, 100)
 }
