@@ -180,7 +180,7 @@ func (m *Manager) Admit(tenant, user string, remote net.Addr) (kernel.Identity, 
 }
 
 func mayComeFrom(user string, remote net.Addr) bool {
-	return !auth.LoopbackOnly(user) || auth.Loopback(remote)
+	return !auth.LoopbackOnly(user) || kernel.Loopback(remote)
 }
 
 func refusedLogin(user string) error {
@@ -201,7 +201,7 @@ func (m *Manager) Anonymous(tenant string, remote net.Addr) (kernel.Identity, er
 		user, near = auth.DefaultUser, true
 	}
 	_, known := m.Directory().User(user)
-	if !m.cfg.Anonymous || !known || near && !auth.Loopback(remote) {
+	if !m.cfg.Anonymous || !known || near && !kernel.Loopback(remote) {
 		return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required")
 	}
 	return kernel.Identity{User: user, Tenant: tenant, Anonymous: true}, nil

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
@@ -88,7 +88,7 @@ func Open(cfg Config) (*Node, error) {
 }
 
 func newNode(cfg Config) (*Node, error) {
-	if cfg.TLS == nil && !auth.Loopback(cfg.Listener.Addr()) {
+	if cfg.TLS == nil && !kernel.Loopback(cfg.Listener.Addr()) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),

@@ -303,7 +303,7 @@ func bindingKey(b *kernel.Binding) string {
 
 // bindingID identifies a binding among those of one exchange.
 func bindingID(b *kernel.Binding) string {
-	return target(b) + "\x00" + string(codec.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments))
+	return target(b) + "\x00" + string(kernel.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments))
 }
 
 // SetAlternate says where messages go that no binding of an exchange matches, ""

@@ -10,7 +10,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
 // sameQueue checks a redeclaration for equivalence, with RabbitMQ's order and wording.
@@ -56,7 +55,7 @@ var comparedArguments = []string{
 const maxArgumentBytes = 128 << 10
 
 func checkArgumentSize(kind, name string, args []kernel.Argument) error {
-	if n := len(codec.AppendArguments(nil, args)); n > maxArgumentBytes {
+	if n := len(kernel.AppendArguments(nil, args)); n > maxArgumentBytes {
 		return kernel.Errorf(kernel.CodeInvalid, kind, name, "arguments of %d bytes exceed the limit of %d", n, maxArgumentBytes)
 	}
 	return nil

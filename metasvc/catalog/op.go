@@ -4,7 +4,6 @@ import (
 	"bytes"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
 
@@ -138,7 +137,7 @@ func (s *State) dropExchange(tenant, name string, res *Result) {
 // sameExchange reports whether two exchanges of one name have identical declarations.
 func sameExchange(a, b *kernel.Exchange) bool {
 	return a.Type == b.Type && a.Durable == b.Durable && a.AutoDelete == b.AutoDelete && a.Internal == b.Internal &&
-		bytes.Equal(codec.AppendArguments(nil, a.Arguments), codec.AppendArguments(nil, b.Arguments))
+		bytes.Equal(kernel.AppendArguments(nil, a.Arguments), kernel.AppendArguments(nil, b.Arguments))
 }
 
 func (op PutTopic) apply(s *State, res *Result) error {

@@ -236,6 +236,6 @@ func target(b *Binding) string {
 
 // bindingKey puts the routing key and arguments last, because they may contain any byte.
 func bindingKey(b *Binding, first, second string) string {
-	tail := codec.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments)
+	tail := kernel.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments)
 	return join(b.Tenant, first, second, string(tail))
 }

@@ -7,9 +7,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-
-	"github.com/trivium-mq/trivium/kernel"
 )
 
 // ErrCorrupt matches every error of a Reader.
@@ -35,48 +32,6 @@ func AppendFlags(b []byte, flags ...bool) []byte {
 		}
 	}
 	return append(b, v)
-}
-
-// The tags of argument values.
-const (
-	tagNil = iota
-	tagFalse
-	tagTrue
-	tagInt
-	tagFloat
-	tagString
-	tagBytes
-	tagRaw
-)
-
-// AppendArguments appends declaration arguments for use as a key. Values of a type that
-// kernel.Argument does not allow are written as nil.
-func AppendArguments(b []byte, args []kernel.Argument) []byte {
-	b = AppendUint(b, uint64(len(args)))
-	for _, a := range args {
-		b = AppendString(b, a.Name)
-		switch v := a.Value.(type) {
-		case bool:
-			if v {
-				b = append(b, tagTrue)
-			} else {
-				b = append(b, tagFalse)
-			}
-		case int64:
-			b = AppendInt(append(b, tagInt), v)
-		case float64:
-			b = binary.LittleEndian.AppendUint64(append(b, tagFloat), math.Float64bits(v))
-		case string:
-			b = AppendString(append(b, tagString), v)
-		case []byte:
-			b = AppendString(append(b, tagBytes), string(v))
-		case kernel.Raw:
-			b = AppendString(append(b, tagRaw), string(v))
-		default:
-			b = append(b, tagNil)
-		}
-	}
-	return b
 }
 
 // Reader reads what the Append functions wrote. Its zero value with B set is

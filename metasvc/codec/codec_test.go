@@ -3,8 +3,6 @@ package codec
 import (
 	"errors"
 	"testing"
-
-	"github.com/trivium-mq/trivium/kernel"
 )
 
 func TestRoundTrip(t *testing.T) {
@@ -22,17 +20,6 @@ func TestRoundTrip(t *testing.T) {
 	}
 	if err := r.Done(); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestDifferentArgumentsGiveDifferentKeys(t *testing.T) {
-	seen := map[string]any{}
-	for _, v := range []any{nil, true, false, int64(1), 1.0, "1", []byte("1"), kernel.Raw("1")} {
-		key := string(AppendArguments(nil, []kernel.Argument{{Name: "a", Value: v}}))
-		if other, ok := seen[key]; ok {
-			t.Errorf("%#v and %#v have the same key", v, other)
-		}
-		seen[key] = v
 	}
 }
 

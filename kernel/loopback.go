@@ -1,0 +1,23 @@
+package kernel
+
+import (
+	"net"
+	"net/netip"
+)
+
+// Loopback reports whether an address is on this machine's loopback; so are
+// Unix sockets and in-memory pipes. Nil is not.
+func Loopback(remote net.Addr) bool {
+	if remote == nil {
+		return false
+	}
+	switch remote.Network() {
+	case "unix", "pipe":
+		return true
+	}
+	if tcp, ok := remote.(*net.TCPAddr); ok {
+		return tcp.IP.IsLoopback()
+	}
+	ap, err := netip.ParseAddrPort(remote.String())
+	return err == nil && ap.Addr().Unmap().IsLoopback()
+}
