@@ -32,7 +32,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -55,7 +54,7 @@ type Broker struct {
 
 	host    *leader.Host
 	live    *live.Service
-	traffic *traffic.Protocols
+	traffic *kernel.Traffic
 
 	cfg      Config
 	settings Settings
@@ -87,7 +86,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	}
 	b.clients.init(b.log)
 	discards := kernel.NewDiscards(b.log)
-	b.traffic = traffic.NewProtocols(discards)
+	b.traffic = kernel.NewTraffic(discards)
 	limits := cfg.Limits.Store
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
 	b.host = leader.NewHost(leader.Config{
@@ -101,7 +100,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.Node, err = node.Open(ctx, node.Config{
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
-		Logger: b.log, Registerer: cfg.Registerer, Traffic: b.traffic, Discards: discards,
+		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
 		OnFailure: b.fail, OnCatalog: b.View.Apply,
 		OnLead: b.host.Lead, OnYield: b.host.Yield, OnDeadLetters: b.host.DeadLetters, OnKV: b.host.Written, OnCorruption: b.host.Scrubbed,
 	})
@@ -368,7 +367,7 @@ func (b *Broker) HasTenant(name string) bool { return b.Topology.HasTenant(name)
 func (b *Broker) Settings() Settings { return b.settings }
 
 // Counters returns a protocol's counters, for events without a Conn such as refused logins.
-func (b *Broker) Counters(p kernel.Protocol) *traffic.Counters { return b.traffic.Of(p) }
+func (b *Broker) Counters(p kernel.Protocol) *kernel.TrafficCounters { return b.traffic.Of(p) }
 
 // GuestAccess reports whether guest has the default password, and whether local clients without
 // credentials get its permissions.

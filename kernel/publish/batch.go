@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -77,7 +76,7 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 		return err
 	}
 	p.sent++
-	p.counters.Received(traffic.BatchPayload(batch))
+	p.counters.Received(kernel.BatchPayload(batch))
 	if len(to.live) > 0 {
 		p.feedBatch(to.live, name, batch)
 	}

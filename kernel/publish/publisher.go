@@ -8,7 +8,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/kernel/view"
 )
 
@@ -22,7 +21,7 @@ type Publisher struct {
 	s        *Service
 	client   *topology.Client // nil for the broker's own $SYS messages
 	tenant   *view.Tenant
-	counters *traffic.Counters
+	counters *kernel.TrafficCounters
 	stop     <-chan struct{}
 	origin   kernel.ConnectionID
 	sink     *sink

@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -50,7 +49,7 @@ func fanOut(done kernel.Completion, groups ...*fakeGroup) (*Publisher, *resolved
 	for _, g := range groups {
 		to.targets = append(to.targets, target{group: g, set: &datagroup.Targets{}})
 	}
-	return &Publisher{counters: new(traffic.Counters), sink: newSink(done)}, to
+	return &Publisher{counters: new(kernel.TrafficCounters), sink: newSink(done)}, to
 }
 
 var errUnknown = kernel.Errorf(kernel.CodeUnknown, "", "", "the leader failed")

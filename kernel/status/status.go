@@ -27,7 +27,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/kernel/view"
 )
 
@@ -58,7 +57,7 @@ type Config struct {
 	Access   *access.Manager
 	Publish  *publish.Service
 	Retained *retained.Service
-	Traffic  *traffic.Protocols
+	Traffic  *kernel.Traffic
 	Clients  Clients
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/kernel/view"
 )
 
@@ -26,7 +25,7 @@ type Client struct {
 	identity kernel.Identity
 	info     kernel.ConnectionInfo
 	tenant   *view.Tenant
-	counters *traffic.Counters
+	counters *kernel.TrafficCounters
 	operator bool // skips permission checks
 	rights   atomic.Pointer[cachedPermissions]
 
@@ -65,7 +64,7 @@ func (s *Service) NewClient(identity kernel.Identity, info kernel.ConnectionInfo
 func (s *Service) Actor(tenant *view.Tenant, user string) *Client {
 	return &Client{
 		s: s, identity: kernel.Identity{User: user, Tenant: tenant.Name()}, tenant: tenant,
-		counters: &traffic.Counters{Discards: s.cfg.Discards}, done: make(chan struct{}),
+		counters: &kernel.TrafficCounters{Discards: s.cfg.Discards}, done: make(chan struct{}),
 	}
 }
 
@@ -82,7 +81,7 @@ func (c *Client) Info() *kernel.ConnectionInfo { return &c.info }
 func (c *Client) Tenant() *view.Tenant { return c.tenant }
 
 // Counters returns the counters shared by the protocol's connections.
-func (c *Client) Counters() *traffic.Counters { return c.counters }
+func (c *Client) Counters() *kernel.TrafficCounters { return c.counters }
 
 // Done returns a channel that is closed when Close begins.
 func (c *Client) Done() <-chan struct{} { return c.done }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -217,7 +216,7 @@ func (m *Consumer) end(reason error) {
 // countingReceiver counts the deliveries to a Receiver.
 type countingReceiver struct {
 	kernel.Receiver
-	counters *traffic.Counters
+	counters *kernel.TrafficCounters
 	settles  bool // records are settled on delivery
 
 	mu   sync.Mutex // held while Ended is called

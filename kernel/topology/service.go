@@ -19,7 +19,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -31,7 +30,7 @@ type Config struct {
 	Groups     *datagroup.Client
 	Host       *leader.Host
 	Alarms     *alarm.Monitor
-	Traffic    *traffic.Protocols
+	Traffic    *kernel.Traffic
 	Discards   *kernel.Discards
 	// Standalone reports whether the node is the only member of its cluster.
 	Standalone func() bool

@@ -13,7 +13,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -33,7 +32,7 @@ type conn struct {
 	cancelLogin context.CancelFunc
 
 	client   client // nil until connection.open
-	counters *traffic.Counters
+	counters *kernel.TrafficCounters
 	vhost    string
 	user     string
 

@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -19,7 +18,7 @@ import (
 // use it to inject errors and late or reordered completions.
 type fakeNode struct {
 	mu        sync.Mutex
-	counters  traffic.Counters
+	counters  kernel.TrafficCounters
 	exchanges map[string]kernel.Exchange
 	queues    map[string]*fakeQueue
 	bindings  map[[2]string][]string // exchange and key to queues
@@ -87,7 +86,7 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 	return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "no")
 }
 
-func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
+func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n.counters }
 
 func (n *fakeNode) HasTenant(tenant string) bool { return tenant == "/" }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -154,7 +153,7 @@ type backend interface {
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
 	HasTenant(tenant string) bool
-	Counters(p kernel.Protocol) *traffic.Counters
+	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 

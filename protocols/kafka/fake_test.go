@@ -18,7 +18,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -30,7 +29,7 @@ type fakeNode struct {
 	logs         map[kernel.TopicID][]*fakeLog
 	offsets      map[string][]consumergroup.Offset
 	producers    int64
-	counters     traffic.Counters
+	counters     kernel.TrafficCounters
 	epoch        int32 // leader epoch of fetched batches
 	closed       bool  // refuses anonymous access
 	refuse       error // fails every publish
@@ -167,7 +166,7 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 	return kernel.Identity{Tenant: "/", Anonymous: true}, nil
 }
 
-func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
+func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n.counters }
 
 func (n *fakeNode) Connect(id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (client, error) {
 	return &fakeClient{fakeNode: n, id: id}, nil
@@ -182,9 +181,9 @@ type fakeClient struct {
 	id kernel.Identity
 }
 
-func (c *fakeClient) Identity() kernel.Identity   { return c.id }
-func (c *fakeClient) Counters() *traffic.Counters { return &c.counters }
-func (c *fakeClient) Close()                      {}
+func (c *fakeClient) Identity() kernel.Identity         { return c.id }
+func (c *fakeClient) Counters() *kernel.TrafficCounters { return &c.counters }
+func (c *fakeClient) Close()                            {}
 
 func (c *fakeClient) Home() kernel.Location                        { return kernel.Location{Group: 1} }
 func (c *fakeClient) May(kernel.Action, string, string) bool       { return true }

@@ -13,7 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 )
 
 // node is the subset of broker.Broker that the front-end uses.
@@ -23,7 +22,7 @@ type node interface {
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
 	BeginScram(mechanism, tenant string, remote net.Addr) (*access.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
-	Counters(p kernel.Protocol) *traffic.Counters
+	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 	PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool)
 	DiskUsage() (dir string, total, free int64)
@@ -42,7 +41,7 @@ type node interface {
 // client is the subset of broker.Conn that handlers use.
 type client interface {
 	Identity() kernel.Identity
-	Counters() *traffic.Counters
+	Counters() *kernel.TrafficCounters
 	Home() kernel.Location
 	Close()
 

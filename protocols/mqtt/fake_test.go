@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -29,7 +28,7 @@ type fakeNode struct {
 	// onPublish decides the result of a publish. If nil, each has one match and completes
 	// immediately.
 	onPublish func(p published) (matched int, err error)
-	counters  traffic.Counters
+	counters  kernel.TrafficCounters
 	alarms    alarm.Snapshot
 	last      *fakeClient
 	subErr    error
@@ -74,7 +73,7 @@ func (n *fakeNode) Anonymous(_ context.Context, tenant string, _ net.Addr) (kern
 	return kernel.Identity{User: "guest", Tenant: tenant, Anonymous: true}, nil
 }
 
-func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
+func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n.counters }
 
 func (n *fakeNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
 	n.mu.Lock()
@@ -99,9 +98,9 @@ type fakeClient struct {
 	onAlarm func() // see WatchAlarms
 }
 
-func (c *fakeClient) ID() kernel.ConnectionID     { return c.id }
-func (c *fakeClient) Counters() *traffic.Counters { return &c.node.counters }
-func (c *fakeClient) Close()                      {}
+func (c *fakeClient) ID() kernel.ConnectionID           { return c.id }
+func (c *fakeClient) Counters() *kernel.TrafficCounters { return &c.node.counters }
+func (c *fakeClient) Close()                            {}
 
 func (c *fakeClient) Alarms() *alarm.Snapshot {
 	c.node.mu.Lock()

@@ -10,7 +10,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/traffic"
 )
 
 // The interfaces in this file are the parts of the kernel that the front-end uses. Tests
@@ -23,14 +22,14 @@ type node interface {
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
 	BeginScram(mechanism, tenant string, remote net.Addr) (*access.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
-	Counters(p kernel.Protocol) *traffic.Counters
+	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 
 // client is a broker.Conn.
 type client interface {
 	ID() kernel.ConnectionID
-	Counters() *traffic.Counters
+	Counters() *kernel.TrafficCounters
 	// Attach attaches a session whose publishes report to done.
 	Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (attachment, bool, error)
 	Alarms() *alarm.Snapshot
