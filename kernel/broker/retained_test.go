@@ -12,7 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -175,7 +174,7 @@ func TestRetainedExpires(t *testing.T) {
 	clock.add(3 * time.Second)
 	wantRetainedAt(t, c, "#", "a=1", "c=2", "d=1")
 	until(t, "three messages are left", func() bool { return b.Retained.Len() == 3 })
-	if v, err := homeStore(t, c).Get(retain.Key(retained.Scope(c.Tenant()), "b")); v != nil || err != nil {
+	if v, err := homeStore(t, c).Get(retained.Key(retained.Scope(c.Tenant()), "b")); v != nil || err != nil {
 		t.Errorf("still stored: %q, %v", v, err)
 	}
 }
@@ -204,7 +203,7 @@ func TestRetainedEndsWithTenant(t *testing.T) {
 	must(t, publisher(t, c).retains("b", "new"))
 	wantRetainedAt(t, c, "#", "b=new")
 	until(t, "the old key is deleted", func() bool {
-		v, err := store.Get(retain.Key(retained.Scope(old.Tenant()), "a"))
+		v, err := store.Get(retained.Key(retained.Scope(old.Tenant()), "a"))
 		return v == nil && err == nil
 	})
 	wantRetainedAt(t, c, "#", "b=new")
@@ -237,7 +236,7 @@ func TestStartWithManyRetained(t *testing.T) {
 	var puts []placement.KV
 	for i := range n {
 		name := fmt.Sprintf("site/%d/temperature", i)
-		puts = append(puts, placement.KV{Key: retain.Key(retained.Scope(c.Tenant()), name), Value: retain.Append(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
+		puts = append(puts, placement.KV{Key: retained.Key(retained.Scope(c.Tenant()), name), Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
 		if len(puts) == 1000 {
 			if err := homeStore(t, c).Put(soon(t), puts); err != nil {
 				t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/retain"
+	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -197,7 +197,7 @@ func TestWillMessage(t *testing.T) {
 	if at, now := rec.Timestamp, clock.now().UnixMilli(); at < before || at > now {
 		t.Errorf("published at %d", at)
 	}
-	if at := retain.ExpiresAt(&rec) - rec.Timestamp; at != 60_000 {
+	if at := retained.ExpiresAt(&rec) - rec.Timestamp; at != 60_000 {
 		t.Errorf("expires after %d ms", at)
 	}
 	w.Topic = "a/+"

@@ -29,7 +29,7 @@ type Epoch struct {
 type epoch struct {
 	number uint64
 	tenant *pb.Tenant
-	store  *store
+	store  *state
 	ctx    context.Context
 	end    context.CancelFunc
 }

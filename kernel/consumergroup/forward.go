@@ -32,7 +32,7 @@ func (s *Service) Forward(ctx context.Context, id kernel.Identity, clientHost st
 }
 
 // Forward implements pb.ConsumerGroupsServer.
-func (st *store) Forward(ctx context.Context, req *pb.ForwardRequest) (*pb.ForwardResponse, error) {
+func (st *state) Forward(ctx context.Context, req *pb.ForwardRequest) (*pb.ForwardResponse, error) {
 	handle := st.service.handler.Load()
 	if handle == nil {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "", "", "the group coordinator has no Kafka listener")

@@ -39,14 +39,14 @@ type Service struct {
 	handler   atomic.Pointer[Handler]
 
 	mu        sync.Mutex
-	stores    map[kernel.Location]*store // of the data groups that this node leads
+	stores    map[kernel.Location]*state // of the data groups that this node leads
 	epochs    map[string]*epoch          // by tenant
 	lastEpoch uint64
 }
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, stores: make(map[kernel.Location]*store), epochs: make(map[string]*epoch)}
+	s := &Service{cfg: cfg, stores: make(map[kernel.Location]*state), epochs: make(map[string]*epoch)}
 	s.stopWatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnLead(s.lead)
 	return s
@@ -63,7 +63,7 @@ func (s *Service) lead(l *leader.Leader) {
 	if l.Location().Process != 0 {
 		return
 	}
-	st := &store{service: s, leader: l, sweepDue: make(chan struct{}, 1)}
+	st := &state{service: s, leader: l, sweepDue: make(chan struct{}, 1)}
 	s.mu.Lock()
 	s.stores[l.Location()] = st
 	s.mu.Unlock()

@@ -71,15 +71,15 @@ func offsetKey(t *pb.Tenant, group string, o *pb.Offset) []byte {
 	return binary.BigEndian.AppendUint32(append(groupPrefix(offsetPrefix, t, group), o.Topic...), uint32(o.Partition))
 }
 
-// store is the state of one data group during one term in which this node leads it.
-type store struct {
+// state is the state of one data group during one term in which this node leads it.
+type state struct {
 	service  *Service
 	leader   *leader.Leader
 	sweepDue chan struct{} // capacity 1
 }
 
 // put writes entries in the leader's term. It waits for at most commitTimeout.
-func (st *store) put(entries []placement.KV) error {
+func (st *state) put(entries []placement.KV) error {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (st *store) put(entries []placement.KV) error {
 	return st.leader.Put(ctx, entries)
 }
 
-func (st *store) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error {
+func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error {
 	entries := make([]placement.KV, len(offsets))
 	for i, o := range offsets {
 		if len(o.Metadata) > MaxOffsetMetadata {
@@ -104,7 +104,7 @@ func (st *store) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 }
 
 // scan calls fn for the keys of a group, or of all groups. value is valid during the call.
-func (st *store) scan(prefix string, t *pb.Tenant, group string, fn func(group string, value []byte) error) error {
+func (st *state) scan(prefix string, t *pb.Tenant, group string, fn func(group string, value []byte) error) error {
 	start := len(groupPrefix(prefix, t, ""))
 	err := st.leader.Store().Iterate(groupPrefix(prefix, t, group), func(key, value []byte) error {
 		name, _, _ := bytes.Cut(key[start:], []byte{0})
@@ -117,7 +117,7 @@ func (st *store) scan(prefix string, t *pb.Tenant, group string, fn func(group s
 }
 
 // offsets is scan for the offsets in topics that were not deleted.
-func (st *store) offsets(t *pb.Tenant, group string, fn func(group string, o *pb.Offset)) error {
+func (st *state) offsets(t *pb.Tenant, group string, fn func(group string, o *pb.Offset)) error {
 	state := st.service.cfg.View.State()
 	return st.scan(offsetPrefix, t, group, func(group string, value []byte) error {
 		o := &pb.Offset{}
@@ -130,7 +130,7 @@ func (st *store) offsets(t *pb.Tenant, group string, fn func(group string, o *pb
 }
 
 // List implements pb.ConsumerGroupsServer.
-func (st *store) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse, error) {
+func (st *state) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse, error) {
 	groups := map[string]*pb.Group{}
 	named := func(name string) *pb.Group {
 		if groups[name] == nil {
@@ -162,7 +162,7 @@ func (st *store) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse,
 }
 
 // Reset implements pb.ConsumerGroupsServer.
-func (st *store) Reset(_ context.Context, req *pb.ResetRequest) (*kernelpb.Empty, error) {
+func (st *state) Reset(_ context.Context, req *pb.ResetRequest) (*kernelpb.Empty, error) {
 	if err := kernel.CheckName(kindGroup, string(req.Group)); err != nil {
 		return nil, err
 	}

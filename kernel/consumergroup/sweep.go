@@ -24,7 +24,7 @@ const (
 
 // runSweeps deletes the keys of deleted tenants and topics until the term ends. Reads ignore
 // such keys, so nothing waits for a sweep.
-func (st *store) runSweeps() {
+func (st *state) runSweeps() {
 	ctx := st.leader.Context()
 	for {
 		if err := st.sweep(); err != nil && ctx.Err() == nil {
@@ -43,7 +43,7 @@ func (st *store) runSweeps() {
 	}
 }
 
-func (st *store) sweep() error {
+func (st *state) sweep() error {
 	state := st.service.cfg.View.State()
 	return errors.Join(
 		st.deleteKeys([]byte(metadataPrefix), func(key, _ []byte) bool { return tenantDeleted(state, key[len(metadataPrefix):]) }),
@@ -72,7 +72,7 @@ func topicDeleted(state *catalog.State, o *pb.Offset) bool {
 }
 
 // deleteKeys deletes the matching keys that start with prefix.
-func (st *store) deleteKeys(prefix []byte, match func(key, value []byte) bool) error {
+func (st *state) deleteKeys(prefix []byte, match func(key, value []byte) bool) error {
 	var keys []placement.KV
 	err := st.leader.Store().Iterate(prefix, func(key, value []byte) error {
 		if match(key, value) {

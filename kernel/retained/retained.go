@@ -2,8 +2,8 @@
 //
 // They are key-value state of their tenant's home group, written with the publish, so each topic
 // has the value of its last publish in log order. The group's leader indexes them, enforces their
-// limits and deletes those that expire. Any node can read them. Package retain has the encoding
-// and the index.
+// limits and deletes those that expire. Any node can read them. docs/formats/retained.md describes
+// the encoding.
 package retained
 
 import (
@@ -20,7 +20,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
@@ -52,14 +51,14 @@ type Config struct {
 // Service is a node's access to retained messages. It is safe for concurrent use.
 type Service struct {
 	cfg     Config
-	budget  *retain.Budget
+	budget  *Budget
 	ctx     context.Context
 	cancel  context.CancelFunc
 	unwatch func()
 	running sync.WaitGroup
 
 	mu     sync.RWMutex
-	stores map[uint32]*store // of the data groups that this node leads
+	stores map[uint32]*indexer // of the data groups that this node leads
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -69,7 +68,7 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Service{cfg: cfg, budget: retain.NewBudget(l.Memory), stores: make(map[uint32]*store)}
+	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), stores: make(map[uint32]*indexer)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnKV(func(group uint32, index uint64, written []placement.KV) {
@@ -105,7 +104,7 @@ func (s *Service) lead(l *leader.Leader) {
 		return
 	}
 	ctx, cancel := context.WithCancel(l.Context())
-	st := newStore(ctx, s, l)
+	st := newIndexer(ctx, s, l)
 	s.stores[group] = st
 	s.cfg.Router.Register(ctx, l.Location(), &retainedpb.Retained_ServiceDesc, st)
 	s.running.Go(func() {
@@ -122,7 +121,7 @@ func (s *Service) lead(l *leader.Leader) {
 }
 
 // store returns the store of a data group, or nil if this node does not lead it.
-func (s *Service) store(group uint32) *store {
+func (s *Service) store(group uint32) *indexer {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.stores[group]
@@ -165,11 +164,11 @@ func Scope(t *view.Tenant) string { return t.Name() + "@" + strconv.FormatUint(t
 // message if r is empty. The leader refuses it with CodeLimit beyond the Limits. Errors:
 // CodeInvalidName.
 func Put(t *view.Tenant, name string, r *kernel.Record) (kv datagroup.KV, err error) {
-	if err := retain.CheckTopic(name); err != nil {
+	if err := CheckTopic(name); err != nil {
 		return kv, err
 	}
-	if kv.Key = retain.Key(Scope(t), name); len(r.Value) > 0 {
-		kv.Value = retain.Value(name, r)
+	if kv.Key = Key(Scope(t), name); len(r.Value) > 0 {
+		kv.Value = Value(name, r)
 	}
 	return kv, nil
 }

@@ -5,13 +5,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 )
 
 // loadedIndex returns a tenant's index once it is complete.
-func (st *store) loadedIndex(ctx context.Context, scope []byte) (*retain.Index, error) {
+func (st *indexer) loadedIndex(ctx context.Context, scope []byte) (*Index, error) {
 	select {
 	case <-st.loaded:
 		return st.index(string(scope)), nil
@@ -21,7 +20,7 @@ func (st *store) loadedIndex(ctx context.Context, scope []byte) (*retain.Index, 
 }
 
 // checkTerm must follow a read, because the indexes are emptied when the term ends.
-func (st *store) checkTerm() error {
+func (st *indexer) checkTerm() error {
 	if st.ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}
@@ -29,7 +28,7 @@ func (st *store) checkTerm() error {
 }
 
 // Page implements retainedpb.RetainedServer.
-func (st *store) Page(ctx context.Context, req *retainedpb.PageRequest) (*retainedpb.PageResponse, error) {
+func (st *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*retainedpb.PageResponse, error) {
 	x, err := st.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
@@ -38,7 +37,7 @@ func (st *store) Page(ctx context.Context, req *retainedpb.PageRequest) (*retain
 	if req.Newest != nil {
 		page.Newest = *req.Newest
 	}
-	found, next, more := x.Page(retain.NewFilter(string(req.Filter)), string(req.From), int(req.MaxMessages), nil)
+	found, next, more := x.Page(NewFilter(string(req.Filter)), string(req.From), int(req.MaxMessages), nil)
 	scope, now, bytes := string(req.Scope), st.s.cfg.Now().UnixMilli(), req.MaxBytes
 	for i := range found {
 		f := &found[i]
@@ -64,7 +63,7 @@ func (st *store) Page(ctx context.Context, req *retainedpb.PageRequest) (*retain
 }
 
 // Get implements retainedpb.RetainedServer.
-func (st *store) Get(ctx context.Context, req *retainedpb.GetRequest) (*retainedpb.Message, error) {
+func (st *indexer) Get(ctx context.Context, req *retainedpb.GetRequest) (*retainedpb.Message, error) {
 	x, err := st.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
@@ -79,7 +78,7 @@ func (st *store) Get(ctx context.Context, req *retainedpb.GetRequest) (*retained
 }
 
 // Count implements retainedpb.RetainedServer.
-func (st *store) Count(ctx context.Context, req *retainedpb.CountRequest) (*retainedpb.CountResponse, error) {
+func (st *indexer) Count(ctx context.Context, req *retainedpb.CountRequest) (*retainedpb.CountResponse, error) {
 	x, err := st.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
@@ -88,24 +87,24 @@ func (st *store) Count(ctx context.Context, req *retainedpb.CountRequest) (*reta
 }
 
 // read returns a message, or nil if it is corrupt or has been deleted or expired meanwhile.
-func (st *store) read(scope string, f *retain.Found) (_ *kernelpb.Record, err error) {
+func (st *indexer) read(scope string, f *Found) (_ *kernelpb.Record, err error) {
 	value := []byte(f.Value)
 	if f.Value == "" {
-		key := retain.Key(scope, f.Name)
+		key := Key(scope, f.Name)
 		if value, err = st.leader.Store().Get(key); err != nil || value == nil {
 			return nil, err
 		}
-		_, _, value, err = retain.ParseEntry(key, value)
+		_, _, value, err = ParseEntry(key, value)
 	}
 	var r kernel.Record
 	if err == nil {
-		r, err = retain.Read(value)
+		r, err = ReadMessage(value)
 	}
 	if err != nil {
 		st.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Tenant: tenantOf(scope), Topic: f.Name, Err: err})
 		return nil, nil
 	}
-	if at := retain.ExpiresAt(&r); at != 0 && at <= st.s.cfg.Now().UnixMilli() {
+	if at := ExpiresAt(&r); at != 0 && at <= st.s.cfg.Now().UnixMilli() {
 		return nil, nil
 	}
 	return kernelpb.NewRecord(&r), nil

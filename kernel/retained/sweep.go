@@ -8,7 +8,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -24,14 +23,14 @@ const (
 )
 
 // sweepAt schedules a sweep at ms, in Unix milliseconds, unless one is due before. 0 does nothing.
-func (st *store) sweepAt(ms int64) {
+func (st *indexer) sweepAt(ms int64) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.schedule(ms)
 }
 
 // schedule is sweepAt with st.mu held.
-func (st *store) schedule(ms int64) {
+func (st *indexer) schedule(ms int64) {
 	if ms == 0 || st.due != 0 && st.due <= ms {
 		return
 	}
@@ -43,7 +42,7 @@ func (st *store) schedule(ms int64) {
 }
 
 // runSweeps sweeps when due, until the term ends.
-func (st *store) runSweeps() {
+func (st *indexer) runSweeps() {
 	var timer <-chan time.Time
 	for last := (time.Time{}); ; {
 		select {
@@ -66,7 +65,7 @@ func (st *store) runSweeps() {
 }
 
 // sweep deletes expired messages and those of deleted tenants.
-func (st *store) sweep() {
+func (st *indexer) sweep() {
 	for scope, x := range st.all() {
 		next, err := int64(0), error(nil)
 		if st.inUse(scope) {
@@ -82,13 +81,13 @@ func (st *store) sweep() {
 	}
 }
 
-func (st *store) inUse(scope string) bool {
+func (st *indexer) inUse(scope string) bool {
 	t, ok := st.s.cfg.View.Tenant(tenantOf(scope))
 	return ok && Scope(t) == scope
 }
 
 // expire deletes one tenant's expired messages and returns the next expiry time, or 0.
-func (st *store) expire(scope string, x *retain.Index) (next int64, err error) {
+func (st *indexer) expire(scope string, x *Index) (next int64, err error) {
 	for {
 		list, next := x.Expire(st.s.cfg.Now().UnixMilli(), sweepBatch)
 		if len(list) == 0 {
@@ -96,7 +95,7 @@ func (st *store) expire(scope string, x *retain.Index) (next int64, err error) {
 		}
 		gone := make([]placement.KV, len(list))
 		for i, e := range list {
-			gone[i] = placement.KV{Key: retain.Key(scope, e.Name), UpTo: e.Index}
+			gone[i] = placement.KV{Key: Key(scope, e.Name), UpTo: e.Index}
 		}
 		if err := st.put(gone); err != nil {
 			for _, e := range list {
@@ -109,7 +108,7 @@ func (st *store) expire(scope string, x *retain.Index) (next int64, err error) {
 }
 
 // dropScope deletes the messages of a tenant that the view does not show.
-func (st *store) dropScope(scope string) error {
+func (st *indexer) dropScope(scope string) error {
 	// The tenant might be newer than the view. A command without effect brings it up to date.
 	if _, err := st.s.cfg.Controller.Do(st.ctx, catalog.PutValue{Key: "retained"}); err != nil {
 		return err
@@ -120,7 +119,7 @@ func (st *store) dropScope(scope string) error {
 	}
 	for {
 		var gone []placement.KV
-		err := st.leader.Store().Iterate(retain.TenantPrefix(scope), func(key, _ []byte) error {
+		err := st.leader.Store().Iterate(TenantPrefix(scope), func(key, _ []byte) error {
 			if gone = append(gone, placement.KV{Key: bytes.Clone(key)}); len(gone) == sweepBatch {
 				return kv.ErrStop
 			}
@@ -146,7 +145,7 @@ func (st *store) dropScope(scope string) error {
 	return nil
 }
 
-func (st *store) put(writes []placement.KV) error {
+func (st *indexer) put(writes []placement.KV) error {
 	ctx, cancel := context.WithTimeout(st.ctx, rpc.Timeout)
 	defer cancel()
 	return st.leader.Put(ctx, writes)

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/retained"
 )
 
@@ -22,7 +21,7 @@ func (h *Session) Retained(filter string) *Cursor {
 	t := h.client.Tenant()
 	c := &Cursor{stored: h.s.cfg.Retained.Open(t, filter)}
 	if strings.HasPrefix(filter, "$SYS/") {
-		c.load = func() ([]kernel.Retained, error) { return h.s.figures(t, retain.NewFilter(filter).Matches) }
+		c.load = func() ([]kernel.Retained, error) { return h.s.figures(t, retained.NewFilter(filter).Matches) }
 	}
 	return c
 }

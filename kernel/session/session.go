@@ -10,7 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/retain"
+	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
@@ -131,7 +131,7 @@ func newWill(c *topology.Client, w *kernel.Will) (*sessionpb.Will, error) {
 	}
 	err := c.AllowName(w.Topic)
 	if err == nil && w.Retain {
-		err = retain.CheckTopic(w.Topic)
+		err = retained.CheckTopic(w.Topic)
 	}
 	return &sessionpb.Will{
 		Topic: []byte(w.Topic), Record: kernelpb.NewRecord(&w.Record), Retain: w.Retain, Delay: int64(w.Delay), Expiry: int64(w.Expiry),

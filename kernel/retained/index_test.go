@@ -1,4 +1,4 @@
-package retain
+package retained
 
 import (
 	"fmt"
@@ -22,7 +22,7 @@ func value(expires int64, text string) []byte {
 	if expires != 0 {
 		r.Headers = []kernel.Header{{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, expires)}}
 	}
-	return Append(nil, &r)
+	return AppendMessage(nil, &r)
 }
 
 func TestMessageRoundTrip(t *testing.T) {
@@ -31,8 +31,8 @@ func TestMessageRoundTrip(t *testing.T) {
 		{Key: []byte{}, Value: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "a", Value: nil}, {Key: "a", Value: []byte{}}, {Key: "", Value: []byte("x")}}},
 		{Key: []byte("k"), Value: []byte("v"), Timestamp: -1, Headers: []kernel.Header{{Key: kernel.HeaderExpiresAt, Value: []byte("17")}}},
 	} {
-		b := Append(nil, &r)
-		got, err := Read(b)
+		b := AppendMessage(nil, &r)
+		got, err := ReadMessage(b)
 		if err != nil || !reflect.DeepEqual(got, r) {
 			t.Errorf("%+v became %+v, %v", r, got, err)
 		}
@@ -40,12 +40,12 @@ func TestMessageRoundTrip(t *testing.T) {
 			t.Errorf("expiry %d of %+v", expiry(b), r)
 		}
 		for n := range len(b) {
-			if _, err := Read(b[:n]); err == nil {
+			if _, err := ReadMessage(b[:n]); err == nil {
 				t.Errorf("%d of %d bytes are accepted", n, len(b))
 			}
 		}
 		b[0]++
-		if _, err := Read(b); err == nil {
+		if _, err := ReadMessage(b); err == nil {
 			t.Error("another version is accepted")
 		}
 	}
@@ -54,8 +54,8 @@ func TestMessageRoundTrip(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add(value(7, "text"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, err := Read(b); err == nil {
-			if again, err := Read(Append(nil, &r)); err != nil || len(again.Headers) != len(r.Headers) {
+		if r, err := ReadMessage(b); err == nil {
+			if again, err := ReadMessage(AppendMessage(nil, &r)); err != nil || len(again.Headers) != len(r.Headers) {
 				t.Errorf("%+v, %v", again, err)
 			}
 		}

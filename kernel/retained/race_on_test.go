@@ -1,5 +1,5 @@
 //go:build race
 
-package retain
+package retained
 
 const raceEnabled = true

@@ -1,4 +1,4 @@
-package retain
+package retained
 
 import (
 	"math"
@@ -235,7 +235,7 @@ func (x *Index) Page(f *Filter, from string, max int, out []Found) (_ []Found, n
 	if from == "" {
 		from = f.first
 	}
-	c := cursor{x: x}
+	c := position{x: x}
 	c.seek(from)
 	for looked := 0; c.valid(); looked++ {
 		name := c.name()
@@ -259,26 +259,26 @@ func (x *Index) Page(f *Filter, from string, max int, out []Found) (_ []Found, n
 	return out, "", false
 }
 
-// cursor is a place in the index, which is locked.
-type cursor struct {
+// position is a place in the index, which is locked.
+type position struct {
 	x    *Index
 	b, i int
 }
 
-func (c *cursor) valid() bool { return c.b < len(c.x.blocks) }
+func (c *position) valid() bool { return c.b < len(c.x.blocks) }
 
-func (c *cursor) item() item { return c.x.blocks[c.b].item(c.i) }
+func (c *position) item() item { return c.x.blocks[c.b].item(c.i) }
 
-func (c *cursor) name() string { return c.x.blocks[c.b].name(c.i) }
+func (c *position) name() string { return c.x.blocks[c.b].name(c.i) }
 
-func (c *cursor) next() {
+func (c *position) next() {
 	if c.i++; c.i == len(c.x.blocks[c.b].at) {
 		c.b, c.i = c.b+1, 0
 	}
 }
 
 // seek goes to the first name that is not before the given one.
-func (c *cursor) seek(name string) {
+func (c *position) seek(name string) {
 	c.b, c.i, _ = c.x.find(name)
 	if c.valid() && c.i == len(c.x.blocks[c.b].at) {
 		c.b, c.i = c.b+1, 0
@@ -286,7 +286,7 @@ func (c *cursor) seek(name string) {
 }
 
 // skip is seek of a name after the present one, which is often close.
-func (c *cursor) skip(name string) {
+func (c *position) skip(name string) {
 	const near = 4
 	for range near {
 		if c.next(); !c.valid() || kernel.CompareTopics(c.name(), name) >= 0 {

@@ -12,20 +12,19 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/retain"
 )
 
-// store indexes the retained messages of one data group for one term of its leader.
-type store struct {
+// indexer indexes the retained messages of one data group for one term of its leader.
+type indexer struct {
 	s      *Service
 	ctx    context.Context // ends with the term
 	leader *leader.Leader
 	loaded chan struct{} // closed once the indexes are complete
 	wake   chan struct{} // due has moved forward
-	empty  *retain.Index // stands in for a tenant without messages
+	empty  *Index        // stands in for a tenant without messages
 
 	mu      sync.Mutex
-	indexes map[string]*retain.Index // by Scope; nil after the term
+	indexes map[string]*Index // by Scope; nil after the term
 	// hashed maps hashed keys to their topic names, because a deletion has only the key.
 	hashed map[string]string
 	// deleted holds the keys that were deleted during the load, which may still see them. It is
@@ -34,15 +33,15 @@ type store struct {
 	due     int64 // time of the next sweep in Unix milliseconds; 0 if there is none
 }
 
-func newStore(ctx context.Context, s *Service, l *leader.Leader) *store {
-	return &store{
-		s: s, ctx: ctx, leader: l, loaded: make(chan struct{}), wake: make(chan struct{}, 1), empty: retain.NewIndex(s.budget),
-		indexes: make(map[string]*retain.Index), hashed: make(map[string]string), deleted: make(map[string]struct{}),
+func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
+	return &indexer{
+		s: s, ctx: ctx, leader: l, loaded: make(chan struct{}), wake: make(chan struct{}, 1), empty: NewIndex(s.budget),
+		indexes: make(map[string]*Index), hashed: make(map[string]string), deleted: make(map[string]struct{}),
 	}
 }
 
 // run loads the indexes and then sweeps until the term ends.
-func (st *store) run() {
+func (st *indexer) run() {
 	for err := st.load(); err != nil; err = st.load() {
 		if st.ctx.Err() == nil {
 			st.s.cfg.Logger.Error().Err(err).Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
@@ -62,8 +61,8 @@ func (st *store) run() {
 }
 
 // load adds the stored messages to the indexes, while apply adds later writes.
-func (st *store) load() error {
-	return st.leader.Store().IterateAt(retain.Prefix(), func(key, value []byte, index uint64) error {
+func (st *indexer) load() error {
+	return st.leader.Store().IterateAt(Prefix(), func(key, value []byte, index uint64) error {
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		if _, deleted := st.deleted[string(key)]; !deleted {
@@ -74,7 +73,7 @@ func (st *store) load() error {
 }
 
 // release returns the cached messages to the node's budget.
-func (st *store) release() {
+func (st *indexer) release() {
 	st.mu.Lock()
 	indexes := st.indexes
 	st.indexes = nil
@@ -85,7 +84,7 @@ func (st *store) release() {
 }
 
 // index returns the index of a tenant, for reading.
-func (st *store) index(scope string) *retain.Index {
+func (st *indexer) index(scope string) *Index {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if x := st.indexes[scope]; x != nil {
@@ -95,16 +94,16 @@ func (st *store) index(scope string) *retain.Index {
 }
 
 // all returns the indexes by Scope.
-func (st *store) all() map[string]*retain.Index {
+func (st *indexer) all() map[string]*Index {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return maps.Clone(st.indexes)
 }
 
 // apply updates the indexes from writes in log order.
-func (st *store) apply(index uint64, written []placement.KV) {
+func (st *indexer) apply(index uint64, written []placement.KV) {
 	for _, kv := range written {
-		if retain.IsKey(kv.Key) {
+		if IsKey(kv.Key) {
 			st.mu.Lock()
 			st.write(index, kv)
 			st.mu.Unlock()
@@ -113,8 +112,8 @@ func (st *store) apply(index uint64, written []placement.KV) {
 }
 
 // write indexes one write. st.mu is held.
-func (st *store) write(index uint64, kv placement.KV) {
-	scope, topic, message, err := retain.ParseEntry(kv.Key, kv.Value)
+func (st *indexer) write(index uint64, kv placement.KV) {
+	scope, topic, message, err := ParseEntry(kv.Key, kv.Value)
 	if err != nil {
 		st.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
 		return
@@ -126,10 +125,10 @@ func (st *store) write(index uint64, kv placement.KV) {
 		st.delete(x, topic, kv)
 	default:
 		if x == nil {
-			x = retain.NewIndex(st.s.budget)
+			x = NewIndex(st.s.budget)
 			st.indexes[strings.Clone(scope)] = x
 		}
-		if retain.IsHashed(topic) {
+		if IsHashed(topic) {
 			st.hashed[string(kv.Key)] = topic
 		}
 		st.schedule(x.Put(topic, message, index))
@@ -138,7 +137,7 @@ func (st *store) write(index uint64, kv placement.KV) {
 
 // delete removes a topic from x, which may be nil. topic is empty if the key is hashed. st.mu
 // is held.
-func (st *store) delete(x *retain.Index, topic string, kv placement.KV) {
+func (st *indexer) delete(x *Index, topic string, kv placement.KV) {
 	upTo := kv.UpTo
 	if upTo == 0 {
 		upTo = math.MaxUint64
@@ -162,13 +161,13 @@ func (st *store) delete(x *retain.Index, topic string, kv placement.KV) {
 
 // checkLimits returns CodeLimit if a write would take its tenant beyond the limits. Writes in
 // flight do not count, nor do messages that are not loaded yet.
-func (st *store) checkLimits(puts []datagroup.KV) error {
+func (st *indexer) checkLimits(puts []datagroup.KV) error {
 	limits := &st.s.cfg.Limits
 	for _, kv := range puts {
-		if kv.Value == nil || !retain.IsKey(kv.Key) {
+		if kv.Value == nil || !IsKey(kv.Key) {
 			continue
 		}
-		scope, name, message, err := retain.ParseEntry(kv.Key, kv.Value)
+		scope, name, message, err := ParseEntry(kv.Key, kv.Value)
 		if err != nil {
 			return err
 		}

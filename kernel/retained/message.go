@@ -1,4 +1,4 @@
-package retain
+package retained
 
 import (
 	"crypto/sha256"
@@ -12,11 +12,11 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// Version is the first byte of every value.
-const Version = 1
+// FormatVersion is the first byte of every value.
+const FormatVersion = 1
 
 // ErrVersion matches the error of a value of a version not known here.
-var ErrVersion = errors.New("retain: unknown version")
+var ErrVersion = errors.New("retained: unknown version")
 
 // maxKeyTopic is the longest topic name in bytes that is stored in its key. The key of a
 // longer one has a NUL and the name's SHA-256 instead, and the name precedes the value.
@@ -30,7 +30,7 @@ func Value(topic string, r *kernel.Record) (b []byte) {
 	if IsHashed(topic) {
 		b = codec.AppendString(b, topic)
 	}
-	return Append(b, r)
+	return AppendMessage(b, r)
 }
 
 // ParseEntry is the inverse of Key and Value. message is in the format of Append and aliases
@@ -101,9 +101,9 @@ func ExpiresAt(r *kernel.Record) int64 {
 	return 0
 }
 
-// Append appends the encoding of a message.
-func Append(dst []byte, r *kernel.Record) []byte {
-	dst = codec.AppendInt(append(dst, Version), ExpiresAt(r))
+// AppendMessage appends the encoding of a message.
+func AppendMessage(dst []byte, r *kernel.Record) []byte {
+	dst = codec.AppendInt(append(dst, FormatVersion), ExpiresAt(r))
 	dst = codec.AppendInt(dst, r.Timestamp)
 	dst = appendBytes(appendBytes(dst, r.Key), r.Value)
 	dst = codec.AppendUint(dst, uint64(len(r.Headers)))
@@ -122,10 +122,10 @@ func appendBytes(dst, v []byte) []byte {
 	return append(codec.AppendUint(dst, uint64(len(v))+1), v...)
 }
 
-// Read decodes the output of Append. The slices of the record alias b.
-func Read(b []byte) (r kernel.Record, err error) {
+// ReadMessage decodes the output of Append. The slices of the record alias b.
+func ReadMessage(b []byte) (r kernel.Record, err error) {
 	rd := &codec.Reader{B: b}
-	if v := rd.Byte(); rd.Err() == nil && v != Version {
+	if v := rd.Byte(); rd.Err() == nil && v != FormatVersion {
 		return r, fmt.Errorf("%w %d", ErrVersion, v)
 	}
 	rd.Int() // the expiry is among the headers, too
@@ -153,7 +153,7 @@ func readBytes(rd *codec.Reader) []byte {
 // expiry reads the expiry of an encoded message.
 func expiry(b []byte) int64 {
 	rd := &codec.Reader{B: b}
-	if rd.Byte() != Version {
+	if rd.Byte() != FormatVersion {
 		return 0
 	}
 	return rd.Int()
