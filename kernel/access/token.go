@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // TokenLifetime is how long a login token is valid.

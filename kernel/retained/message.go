@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // FormatVersion is the first byte of every value.

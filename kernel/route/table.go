@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // Topic is a topic that publishes can reach. Immutable.

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 func apply(t *testing.T, s *State, ops ...Op) *State {

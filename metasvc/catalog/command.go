@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalogpb"
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // Version is the version byte of commands and snapshots.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/metasvc/catalogpb"
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // maxOp limits the size of one snapshot op. Names and arguments come from much smaller

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // Every connection starts with a hello from the dialer and an answer from the listener.
