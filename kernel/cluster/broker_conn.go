@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/trivium-mq/trivium/kernel/rpc"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // Brokers call each other over a dedicated gRPC connection, so that client traffic cannot

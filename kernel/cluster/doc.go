@@ -11,7 +11,7 @@
 //   - Each group's leader adds, promotes and removes members one at a time (membership.go),
 //     and hands leadership to the preferred node (leader_transfer.go).
 //
-// Every connection starts with a hello (package metasvc/transport). Before two nodes
+// Every connection starts with a hello (package storage/raftgroup/transport). Before two nodes
 // exchange Raft messages, each checks that the other's logs contain everything it has
 // acknowledged earlier: see heartbeat.go and rollback.go.
 package cluster

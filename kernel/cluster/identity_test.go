@@ -7,7 +7,7 @@ import (
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // TestRaftNameCannotBeSpoofed checks that a node with a valid certificate can neither

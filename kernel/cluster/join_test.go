@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // openUnjoined opens a node that belongs to no cluster. seeds builds the seed list from

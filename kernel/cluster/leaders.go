@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // Leaders tracks the leader of every Raft group: from the local replica if there is one,

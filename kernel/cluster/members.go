@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
-	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // Member is this node's view of a cluster member.

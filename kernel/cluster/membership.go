@@ -3,7 +3,7 @@ package cluster
 import (
 	"slices"
 
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // action is a kind of membership change.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // TestNextChange checks which single membership change the leader makes next. Each node is

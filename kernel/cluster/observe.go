@@ -3,8 +3,8 @@ package cluster
 import (
 	"time"
 
-	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
 // leaderOf returns this node's view of a group's leader, or the zero value if the leader

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 

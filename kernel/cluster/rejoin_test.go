@@ -7,7 +7,7 @@ import (
 	"time"
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // rejoin starts a node with an empty directory that replaces the member stored in was.

@@ -7,8 +7,8 @@ import (
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // TestRemoveWithSplitLeadership checks that the data group leader of a two-node cluster

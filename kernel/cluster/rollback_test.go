@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // TestDelayedStatusIsNotRollback checks that a status report overtaken by later

@@ -15,7 +15,7 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 
 	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 const (

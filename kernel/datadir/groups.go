@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/metasvc"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/alarm"
-	"github.com/trivium-mq/trivium/metasvc/beat"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
 // slowTime is how long a disk is reported as slow after a slow write.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
-	"github.com/trivium-mq/trivium/metasvc/beat"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
 const (

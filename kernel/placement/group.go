@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/snapshot"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // Group is this node's replica of a data group. It is safe for concurrent use. Methods

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // ReplicaStatus is an optional extension of Source.

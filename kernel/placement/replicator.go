@@ -1,6 +1,6 @@
 package placement
 
-import "github.com/trivium-mq/trivium/metasvc/raftgroup"
+import "github.com/trivium-mq/trivium/storage/raftgroup"
 
 // replicator is the log under a group: a raftgroup.Group for durable data, or a memLog
 // for non-durable data.

@@ -7,8 +7,8 @@ import (
 	"io"
 	"io/fs"
 
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // Propose, Candidacy, CheckpointMeta and TruncatePrefix implement replicator.

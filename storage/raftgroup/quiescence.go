@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/metasvc/beat"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
 // Quiescence. The library keeps a randomized timer per group and follower, and on an idle

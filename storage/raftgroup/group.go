@@ -8,9 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/metasvc/beat"
-	"github.com/trivium-mq/trivium/metasvc/transport"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // Group is one running Raft group. All methods may be called concurrently.

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/metasvc/transport/memnet"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport/memnet"
 )
 
 func startMux(t *testing.T, change func(*MuxConfig)) *Mux {
