@@ -28,12 +28,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Broker serves the clients of one node for the life of the process. It is safe for concurrent

@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Handler answers a client's encoded request on the coordinator. It owns request.

@@ -16,9 +16,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
 	"github.com/trivium-mq/trivium/kernel/leader"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Config configures a Service.

@@ -15,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // eachSeed runs TRIVIUM_HISTORIES histories from TRIVIUM_SEED on. A seed decides the faults and

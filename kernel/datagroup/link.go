@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Member, error)

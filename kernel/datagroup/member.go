@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // qos2Linger is how long a member that has left can finish its QoS 2 deliveries.

@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 var errFenced = &kernel.Error{Code: kernel.CodeFenced, Detail: "a newer connection has taken over the session"}

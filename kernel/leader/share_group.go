@@ -8,9 +8,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // shareGroup is the leader's state for a share group in its store. It exists only for those that

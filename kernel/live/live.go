@@ -19,9 +19,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/live/livepb"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Config holds the dependencies of a Service.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // settleTime is the longest that Settle waits. It exceeds the time that an append waits for a

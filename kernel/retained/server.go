@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // loadedIndex returns a tenant's index once it is complete.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // A durable session has QoS 2 state in the data groups that it publishes to or consumes from.

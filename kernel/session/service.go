@@ -28,10 +28,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Limits bound sessions. Zero fields have the default.

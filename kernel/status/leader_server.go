@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // leaderServer implements statuspb.LeaderServer for one term of a data group.

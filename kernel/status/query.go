@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // SubscriptionGroup is the share group that an MQTT subscription reads: a private group of the

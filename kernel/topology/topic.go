@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // MaxPartitions is the default of Limits.Partitions.

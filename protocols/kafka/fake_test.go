@@ -16,8 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/storage/record"
 )

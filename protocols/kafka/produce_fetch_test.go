@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 

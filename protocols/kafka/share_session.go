@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // A share session (KIP-932) belongs to one connection and has one kernel consumer per
