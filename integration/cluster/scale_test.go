@@ -12,7 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
 // declareSpread declares count queues through n and returns their names by data group.

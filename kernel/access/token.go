@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/storage/codec"
 )
 

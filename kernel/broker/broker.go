@@ -21,7 +21,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
@@ -33,6 +32,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 

@@ -17,7 +17,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/alarm"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
@@ -25,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
 // Config holds the dependencies of a Service.

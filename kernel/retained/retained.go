@@ -16,13 +16,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 

@@ -22,7 +22,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
@@ -31,6 +30,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 

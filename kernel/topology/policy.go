@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
 // Policies lists the policies and operator policies of all tenants, by tenant

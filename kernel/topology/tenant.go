@@ -5,9 +5,9 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
 // Tenants lists the tenants by name.

@@ -2,7 +2,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: kernel/controller/controllerpb/controller.proto
+// source: metasvc/controller/controllerpb/controller.proto
 
 package controllerpb
 
@@ -244,5 +244,5 @@ var Controller_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "kernel/controller/controllerpb/controller.proto",
+	Metadata: "metasvc/controller/controllerpb/controller.proto",
 }

@@ -5,9 +5,9 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller/controllerpb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller/controllerpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
 )
 
 // grants holds the leases that one controller has granted or inherited.

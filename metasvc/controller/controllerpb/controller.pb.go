@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: kernel/controller/controllerpb/controller.proto
+// source: metasvc/controller/controllerpb/controller.proto
 
 package controllerpb
 
@@ -32,7 +32,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[0]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +44,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[0]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +57,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{0}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Progress) GetRevision() uint64 {
@@ -86,7 +86,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[1]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -98,7 +98,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[1]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -111,7 +111,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{1}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *CommitRequest) GetCommand() []byte {
@@ -153,7 +153,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[2]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -165,7 +165,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[2]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -178,7 +178,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{2}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CommitResponse) GetProgress() *Progress {
@@ -204,7 +204,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[3]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -216,7 +216,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[3]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -229,7 +229,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{3}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SyncRequest) GetRevision() uint64 {
@@ -249,7 +249,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[4]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -261,7 +261,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[4]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -274,7 +274,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{4}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RenewRequest) GetProcess() uint32 {
@@ -302,7 +302,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[5]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -314,7 +314,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[5]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -327,7 +327,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{5}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RenewResponse) GetProgress() *Progress {
@@ -360,7 +360,7 @@ type LeasedResponse struct {
 
 func (x *LeasedResponse) Reset() {
 	*x = LeasedResponse{}
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[6]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +372,7 @@ func (x *LeasedResponse) String() string {
 func (*LeasedResponse) ProtoMessage() {}
 
 func (x *LeasedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_controller_controllerpb_controller_proto_msgTypes[6]
+	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +385,7 @@ func (x *LeasedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasedResponse.ProtoReflect.Descriptor instead.
 func (*LeasedResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_controller_controllerpb_controller_proto_rawDescGZIP(), []int{6}
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LeasedResponse) GetProcesses() []uint32 {
@@ -395,11 +395,11 @@ func (x *LeasedResponse) GetProcesses() []uint32 {
 	return nil
 }
 
-var File_kernel_controller_controllerpb_controller_proto protoreflect.FileDescriptor
+var File_metasvc_controller_controllerpb_controller_proto protoreflect.FileDescriptor
 
-const file_kernel_controller_controllerpb_controller_proto_rawDesc = "" +
+const file_metasvc_controller_controllerpb_controller_proto_rawDesc = "" +
 	"\n" +
-	"/kernel/controller/controllerpb/controller.proto\x12\x12trivium.controller\x1a\x1ckernel/kernelpb/kernel.proto\">\n" +
+	"0metasvc/controller/controllerpb/controller.proto\x12\x12trivium.controller\x1a\x1ckernel/kernelpb/kernel.proto\">\n" +
 	"\bProgress\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06synced\x18\x02 \x01(\x04R\x06synced\"\xcf\x01\n" +
@@ -431,22 +431,22 @@ const file_kernel_controller_controllerpb_controller_proto_rawDesc = "" +
 	"\x06Commit\x12!.trivium.controller.CommitRequest\x1a\".trivium.controller.CommitResponse\x12E\n" +
 	"\x04Sync\x12\x1f.trivium.controller.SyncRequest\x1a\x1c.trivium.controller.Progress\x12L\n" +
 	"\x05Renew\x12 .trivium.controller.RenewRequest\x1a!.trivium.controller.RenewResponse\x12C\n" +
-	"\x06Leased\x12\x15.trivium.kernel.Empty\x1a\".trivium.controller.LeasedResponseB>Z<github.com/trivium-mq/trivium/kernel/controller/controllerpbb\x06proto3"
+	"\x06Leased\x12\x15.trivium.kernel.Empty\x1a\".trivium.controller.LeasedResponseB?Z=github.com/trivium-mq/trivium/metasvc/controller/controllerpbb\x06proto3"
 
 var (
-	file_kernel_controller_controllerpb_controller_proto_rawDescOnce sync.Once
-	file_kernel_controller_controllerpb_controller_proto_rawDescData []byte
+	file_metasvc_controller_controllerpb_controller_proto_rawDescOnce sync.Once
+	file_metasvc_controller_controllerpb_controller_proto_rawDescData []byte
 )
 
-func file_kernel_controller_controllerpb_controller_proto_rawDescGZIP() []byte {
-	file_kernel_controller_controllerpb_controller_proto_rawDescOnce.Do(func() {
-		file_kernel_controller_controllerpb_controller_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kernel_controller_controllerpb_controller_proto_rawDesc), len(file_kernel_controller_controllerpb_controller_proto_rawDesc)))
+func file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP() []byte {
+	file_metasvc_controller_controllerpb_controller_proto_rawDescOnce.Do(func() {
+		file_metasvc_controller_controllerpb_controller_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_metasvc_controller_controllerpb_controller_proto_rawDesc), len(file_metasvc_controller_controllerpb_controller_proto_rawDesc)))
 	})
-	return file_kernel_controller_controllerpb_controller_proto_rawDescData
+	return file_metasvc_controller_controllerpb_controller_proto_rawDescData
 }
 
-var file_kernel_controller_controllerpb_controller_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
-var file_kernel_controller_controllerpb_controller_proto_goTypes = []any{
+var file_metasvc_controller_controllerpb_controller_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_metasvc_controller_controllerpb_controller_proto_goTypes = []any{
 	(*Progress)(nil),       // 0: trivium.controller.Progress
 	(*CommitRequest)(nil),  // 1: trivium.controller.CommitRequest
 	(*CommitResponse)(nil), // 2: trivium.controller.CommitResponse
@@ -458,7 +458,7 @@ var file_kernel_controller_controllerpb_controller_proto_goTypes = []any{
 	(*kernelpb.Error)(nil), // 8: trivium.kernel.Error
 	(*kernelpb.Empty)(nil), // 9: trivium.kernel.Empty
 }
-var file_kernel_controller_controllerpb_controller_proto_depIdxs = []int32{
+var file_metasvc_controller_controllerpb_controller_proto_depIdxs = []int32{
 	7, // 0: trivium.controller.CommitRequest.locks:type_name -> trivium.controller.CommitRequest.LocksEntry
 	0, // 1: trivium.controller.CommitResponse.progress:type_name -> trivium.controller.Progress
 	8, // 2: trivium.controller.CommitResponse.refused:type_name -> trivium.kernel.Error
@@ -478,26 +478,26 @@ var file_kernel_controller_controllerpb_controller_proto_depIdxs = []int32{
 	0, // [0:4] is the sub-list for field type_name
 }
 
-func init() { file_kernel_controller_controllerpb_controller_proto_init() }
-func file_kernel_controller_controllerpb_controller_proto_init() {
-	if File_kernel_controller_controllerpb_controller_proto != nil {
+func init() { file_metasvc_controller_controllerpb_controller_proto_init() }
+func file_metasvc_controller_controllerpb_controller_proto_init() {
+	if File_metasvc_controller_controllerpb_controller_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_controller_controllerpb_controller_proto_rawDesc), len(file_kernel_controller_controllerpb_controller_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_controller_controllerpb_controller_proto_rawDesc), len(file_metasvc_controller_controllerpb_controller_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_kernel_controller_controllerpb_controller_proto_goTypes,
-		DependencyIndexes: file_kernel_controller_controllerpb_controller_proto_depIdxs,
-		MessageInfos:      file_kernel_controller_controllerpb_controller_proto_msgTypes,
+		GoTypes:           file_metasvc_controller_controllerpb_controller_proto_goTypes,
+		DependencyIndexes: file_metasvc_controller_controllerpb_controller_proto_depIdxs,
+		MessageInfos:      file_metasvc_controller_controllerpb_controller_proto_msgTypes,
 	}.Build()
-	File_kernel_controller_controllerpb_controller_proto = out.File
-	file_kernel_controller_controllerpb_controller_proto_goTypes = nil
-	file_kernel_controller_controllerpb_controller_proto_depIdxs = nil
+	File_metasvc_controller_controllerpb_controller_proto = out.File
+	file_metasvc_controller_controllerpb_controller_proto_goTypes = nil
+	file_metasvc_controller_controllerpb_controller_proto_depIdxs = nil
 }

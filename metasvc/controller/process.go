@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/controller/controllerpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
