@@ -11,9 +11,9 @@ import (
 	"path"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"

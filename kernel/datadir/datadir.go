@@ -14,7 +14,7 @@ import (
 	"io/fs"
 	"path"
 
-	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )

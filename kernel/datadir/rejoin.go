@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
 )
 
 const (

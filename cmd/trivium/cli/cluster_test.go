@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
 )
 
 const twoNodes = `{"cluster":"c","node":"1","nodes":[

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/metasvc/cluster"
 )
 
 // Cluster configures communication between nodes.

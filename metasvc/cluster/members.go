@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )

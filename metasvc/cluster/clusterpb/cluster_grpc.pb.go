@@ -4,7 +4,7 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: kernel/cluster/clusterpb/cluster.proto
+// source: metasvc/cluster/clusterpb/cluster.proto
 
 package clusterpb
 
@@ -290,5 +290,5 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
-	Metadata: "kernel/cluster/clusterpb/cluster.proto",
+	Metadata: "metasvc/cluster/clusterpb/cluster.proto",
 }

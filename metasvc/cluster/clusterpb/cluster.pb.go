@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: kernel/cluster/clusterpb/cluster.proto
+// source: metasvc/cluster/clusterpb/cluster.proto
 
 package clusterpb
 
@@ -72,11 +72,11 @@ func (x Operation_Kind) String() string {
 }
 
 func (Operation_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_kernel_cluster_clusterpb_cluster_proto_enumTypes[0].Descriptor()
+	return file_metasvc_cluster_clusterpb_cluster_proto_enumTypes[0].Descriptor()
 }
 
 func (Operation_Kind) Type() protoreflect.EnumType {
-	return &file_kernel_cluster_clusterpb_cluster_proto_enumTypes[0]
+	return &file_metasvc_cluster_clusterpb_cluster_proto_enumTypes[0]
 }
 
 func (x Operation_Kind) Number() protoreflect.EnumNumber {
@@ -85,7 +85,7 @@ func (x Operation_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Operation_Kind.Descriptor instead.
 func (Operation_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8, 0}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // Info is the status of a node.
@@ -115,7 +115,7 @@ type Info struct {
 
 func (x *Info) Reset() {
 	*x = Info{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -127,7 +127,7 @@ func (x *Info) String() string {
 func (*Info) ProtoMessage() {}
 
 func (x *Info) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -140,7 +140,7 @@ func (x *Info) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Info.ProtoReflect.Descriptor instead.
 func (*Info) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Info) GetNode() string {
@@ -290,7 +290,7 @@ type GroupInfo struct {
 
 func (x *GroupInfo) Reset() {
 	*x = GroupInfo{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -302,7 +302,7 @@ func (x *GroupInfo) String() string {
 func (*GroupInfo) ProtoMessage() {}
 
 func (x *GroupInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -315,7 +315,7 @@ func (x *GroupInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupInfo.ProtoReflect.Descriptor instead.
 func (*GroupInfo) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *GroupInfo) GetGroup() uint32 {
@@ -413,7 +413,7 @@ type Placed struct {
 
 func (x *Placed) Reset() {
 	*x = Placed{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -425,7 +425,7 @@ func (x *Placed) String() string {
 func (*Placed) ProtoMessage() {}
 
 func (x *Placed) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -438,7 +438,7 @@ func (x *Placed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placed.ProtoReflect.Descriptor instead.
 func (*Placed) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Placed) GetRevision() uint64 {
@@ -466,7 +466,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +478,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +491,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -519,7 +519,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +531,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +544,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HeartbeatReply) GetInfo() *Info {
@@ -572,7 +572,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -584,7 +584,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -597,7 +597,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JoinRequest) GetListeners() map[string]string {
@@ -633,7 +633,7 @@ type Former struct {
 
 func (x *Former) Reset() {
 	*x = Former{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +645,7 @@ func (x *Former) String() string {
 func (*Former) ProtoMessage() {}
 
 func (x *Former) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +658,7 @@ func (x *Former) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Former.ProtoReflect.Descriptor instead.
 func (*Former) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Former) GetRaft() string {
@@ -695,7 +695,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -707,7 +707,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -720,7 +720,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -767,7 +767,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +779,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +792,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Operation) GetKind() Operation_Kind {
@@ -855,7 +855,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +867,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +880,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Outcome) GetError() *kernelpb.Error {
@@ -915,7 +915,7 @@ type SegmentRequest struct {
 
 func (x *SegmentRequest) Reset() {
 	*x = SegmentRequest{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +927,7 @@ func (x *SegmentRequest) String() string {
 func (*SegmentRequest) ProtoMessage() {}
 
 func (x *SegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +940,7 @@ func (x *SegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentRequest.ProtoReflect.Descriptor instead.
 func (*SegmentRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SegmentRequest) GetGroup() uint32 {
@@ -973,7 +973,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -985,7 +985,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -998,7 +998,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BackupRequest) GetGroup() uint32 {
@@ -1018,7 +1018,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1030,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1043,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Chunk) GetData() []byte {
@@ -1053,11 +1053,11 @@ func (x *Chunk) GetData() []byte {
 	return nil
 }
 
-var File_kernel_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
+var File_metasvc_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
-const file_kernel_cluster_clusterpb_cluster_proto_rawDesc = "" +
+const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"&kernel/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\xf5\x04\n" +
+	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\xf5\x04\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1155,23 +1155,23 @@ const file_kernel_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04Join\x12\x1c.trivium.cluster.JoinRequest\x1a\x1a.trivium.cluster.JoinReply\x12?\n" +
 	"\aOperate\x12\x1a.trivium.cluster.Operation\x1a\x18.trivium.cluster.Outcome\x12D\n" +
 	"\aSegment\x12\x1f.trivium.cluster.SegmentRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12B\n" +
-	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x01B8Z6github.com/trivium-mq/trivium/kernel/cluster/clusterpbb\x06proto3"
+	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x01B9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
 
 var (
-	file_kernel_cluster_clusterpb_cluster_proto_rawDescOnce sync.Once
-	file_kernel_cluster_clusterpb_cluster_proto_rawDescData []byte
+	file_metasvc_cluster_clusterpb_cluster_proto_rawDescOnce sync.Once
+	file_metasvc_cluster_clusterpb_cluster_proto_rawDescData []byte
 )
 
-func file_kernel_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
-	file_kernel_cluster_clusterpb_cluster_proto_rawDescOnce.Do(func() {
-		file_kernel_cluster_clusterpb_cluster_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kernel_cluster_clusterpb_cluster_proto_rawDesc), len(file_kernel_cluster_clusterpb_cluster_proto_rawDesc)))
+func file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
+	file_metasvc_cluster_clusterpb_cluster_proto_rawDescOnce.Do(func() {
+		file_metasvc_cluster_clusterpb_cluster_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc), len(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc)))
 	})
-	return file_kernel_cluster_clusterpb_cluster_proto_rawDescData
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescData
 }
 
-var file_kernel_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kernel_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-var file_kernel_cluster_clusterpb_cluster_proto_goTypes = []any{
+var file_metasvc_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_metasvc_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(Operation_Kind)(0),    // 0: trivium.cluster.Operation.Kind
 	(*Info)(nil),           // 1: trivium.cluster.Info
 	(*GroupInfo)(nil),      // 2: trivium.cluster.GroupInfo
@@ -1190,7 +1190,7 @@ var file_kernel_cluster_clusterpb_cluster_proto_goTypes = []any{
 	nil,                    // 15: trivium.cluster.JoinRequest.ListenersEntry
 	(*kernelpb.Error)(nil), // 16: trivium.kernel.Error
 }
-var file_kernel_cluster_clusterpb_cluster_proto_depIdxs = []int32{
+var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	14, // 0: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
 	2,  // 1: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
 	2,  // 2: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
@@ -1219,27 +1219,27 @@ var file_kernel_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	0,  // [0:11] is the sub-list for field type_name
 }
 
-func init() { file_kernel_cluster_clusterpb_cluster_proto_init() }
-func file_kernel_cluster_clusterpb_cluster_proto_init() {
-	if File_kernel_cluster_clusterpb_cluster_proto != nil {
+func init() { file_metasvc_cluster_clusterpb_cluster_proto_init() }
+func file_metasvc_cluster_clusterpb_cluster_proto_init() {
+	if File_metasvc_cluster_clusterpb_cluster_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_cluster_clusterpb_cluster_proto_rawDesc), len(file_kernel_cluster_clusterpb_cluster_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc), len(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_kernel_cluster_clusterpb_cluster_proto_goTypes,
-		DependencyIndexes: file_kernel_cluster_clusterpb_cluster_proto_depIdxs,
-		EnumInfos:         file_kernel_cluster_clusterpb_cluster_proto_enumTypes,
-		MessageInfos:      file_kernel_cluster_clusterpb_cluster_proto_msgTypes,
+		GoTypes:           file_metasvc_cluster_clusterpb_cluster_proto_goTypes,
+		DependencyIndexes: file_metasvc_cluster_clusterpb_cluster_proto_depIdxs,
+		EnumInfos:         file_metasvc_cluster_clusterpb_cluster_proto_enumTypes,
+		MessageInfos:      file_metasvc_cluster_clusterpb_cluster_proto_msgTypes,
 	}.Build()
-	File_kernel_cluster_clusterpb_cluster_proto = out.File
-	file_kernel_cluster_clusterpb_cluster_proto_goTypes = nil
-	file_kernel_cluster_clusterpb_cluster_proto_depIdxs = nil
+	File_metasvc_cluster_clusterpb_cluster_proto = out.File
+	file_metasvc_cluster_clusterpb_cluster_proto_goTypes = nil
+	file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = nil
 }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
 const (

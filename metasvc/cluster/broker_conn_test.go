@@ -8,7 +8,7 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc"
 
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
 // echo answers a call with its request.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
 // file is a segment in memory.

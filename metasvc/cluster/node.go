@@ -15,7 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 

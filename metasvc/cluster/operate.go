@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
 const (

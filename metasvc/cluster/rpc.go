@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	grpcpeer "google.golang.org/grpc/peer"
 
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
