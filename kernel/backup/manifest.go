@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
