@@ -48,7 +48,7 @@ var adapterImports = []string{
 // storeUsers are the only kernel packages that may import the message store. They open it or
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
-	"kernel/backup", "kernel/node/datadir", "kernel/node", "kernel/placement",
+	"kernel/node/backup", "kernel/node/datadir", "kernel/node", "kernel/placement",
 	"kernel/consumergroup", "kernel/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/server"
-	"github.com/trivium-mq/trivium/kernel/backup"
+	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 

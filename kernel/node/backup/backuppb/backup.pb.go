@@ -6,7 +6,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: kernel/backup/backuppb/backup.proto
+// source: kernel/node/backup/backuppb/backup.proto
 
 package backuppb
 
@@ -42,7 +42,7 @@ type Part struct {
 
 func (x *Part) Reset() {
 	*x = Part{}
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[0]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -54,7 +54,7 @@ func (x *Part) String() string {
 func (*Part) ProtoMessage() {}
 
 func (x *Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[0]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -67,7 +67,7 @@ func (x *Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Part.ProtoReflect.Descriptor instead.
 func (*Part) Descriptor() ([]byte, []int) {
-	return file_kernel_backup_backuppb_backup_proto_rawDescGZIP(), []int{0}
+	return file_kernel_node_backup_backuppb_backup_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Part) GetPart() isPart_Part {
@@ -184,7 +184,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[1]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -196,7 +196,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[1]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -209,7 +209,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_kernel_backup_backuppb_backup_proto_rawDescGZIP(), []int{1}
+	return file_kernel_node_backup_backuppb_backup_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Header) GetCheckpoint() uint64 {
@@ -260,7 +260,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[2]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -272,7 +272,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[2]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -285,7 +285,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_kernel_backup_backuppb_backup_proto_rawDescGZIP(), []int{2}
+	return file_kernel_node_backup_backuppb_backup_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Entry) GetIndex() uint64 {
@@ -326,7 +326,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[3]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -338,7 +338,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_backup_backuppb_backup_proto_msgTypes[3]
+	mi := &file_kernel_node_backup_backuppb_backup_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -351,7 +351,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_kernel_backup_backuppb_backup_proto_rawDescGZIP(), []int{3}
+	return file_kernel_node_backup_backuppb_backup_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *File) GetName() string {
@@ -368,11 +368,11 @@ func (x *File) GetCorrupt() bool {
 	return false
 }
 
-var File_kernel_backup_backuppb_backup_proto protoreflect.FileDescriptor
+var File_kernel_node_backup_backuppb_backup_proto protoreflect.FileDescriptor
 
-const file_kernel_backup_backuppb_backup_proto_rawDesc = "" +
+const file_kernel_node_backup_backuppb_backup_proto_rawDesc = "" +
 	"\n" +
-	"#kernel/backup/backuppb/backup.proto\x12\x0etrivium.backup\"\xe5\x01\n" +
+	"(kernel/node/backup/backuppb/backup.proto\x12\x0etrivium.backup\"\xe5\x01\n" +
 	"\x04Part\x120\n" +
 	"\x06header\x18\x01 \x01(\v2\x16.trivium.backup.HeaderH\x00R\x06header\x12-\n" +
 	"\x05entry\x18\x02 \x01(\v2\x15.trivium.backup.EntryH\x00R\x05entry\x12\x1e\n" +
@@ -397,28 +397,28 @@ const file_kernel_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x04data\x18\x04 \x01(\fR\x04data\"4\n" +
 	"\x04File\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\acorrupt\x18\x02 \x01(\bR\acorruptB6Z4github.com/trivium-mq/trivium/kernel/backup/backuppbb\x06proto3"
+	"\acorrupt\x18\x02 \x01(\bR\acorruptB;Z9github.com/trivium-mq/trivium/kernel/node/backup/backuppbb\x06proto3"
 
 var (
-	file_kernel_backup_backuppb_backup_proto_rawDescOnce sync.Once
-	file_kernel_backup_backuppb_backup_proto_rawDescData []byte
+	file_kernel_node_backup_backuppb_backup_proto_rawDescOnce sync.Once
+	file_kernel_node_backup_backuppb_backup_proto_rawDescData []byte
 )
 
-func file_kernel_backup_backuppb_backup_proto_rawDescGZIP() []byte {
-	file_kernel_backup_backuppb_backup_proto_rawDescOnce.Do(func() {
-		file_kernel_backup_backuppb_backup_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kernel_backup_backuppb_backup_proto_rawDesc), len(file_kernel_backup_backuppb_backup_proto_rawDesc)))
+func file_kernel_node_backup_backuppb_backup_proto_rawDescGZIP() []byte {
+	file_kernel_node_backup_backuppb_backup_proto_rawDescOnce.Do(func() {
+		file_kernel_node_backup_backuppb_backup_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kernel_node_backup_backuppb_backup_proto_rawDesc), len(file_kernel_node_backup_backuppb_backup_proto_rawDesc)))
 	})
-	return file_kernel_backup_backuppb_backup_proto_rawDescData
+	return file_kernel_node_backup_backuppb_backup_proto_rawDescData
 }
 
-var file_kernel_backup_backuppb_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
-var file_kernel_backup_backuppb_backup_proto_goTypes = []any{
+var file_kernel_node_backup_backuppb_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_kernel_node_backup_backuppb_backup_proto_goTypes = []any{
 	(*Part)(nil),   // 0: trivium.backup.Part
 	(*Header)(nil), // 1: trivium.backup.Header
 	(*Entry)(nil),  // 2: trivium.backup.Entry
 	(*File)(nil),   // 3: trivium.backup.File
 }
-var file_kernel_backup_backuppb_backup_proto_depIdxs = []int32{
+var file_kernel_node_backup_backuppb_backup_proto_depIdxs = []int32{
 	1, // 0: trivium.backup.Part.header:type_name -> trivium.backup.Header
 	2, // 1: trivium.backup.Part.entry:type_name -> trivium.backup.Entry
 	3, // 2: trivium.backup.Part.file:type_name -> trivium.backup.File
@@ -429,12 +429,12 @@ var file_kernel_backup_backuppb_backup_proto_depIdxs = []int32{
 	0, // [0:3] is the sub-list for field type_name
 }
 
-func init() { file_kernel_backup_backuppb_backup_proto_init() }
-func file_kernel_backup_backuppb_backup_proto_init() {
-	if File_kernel_backup_backuppb_backup_proto != nil {
+func init() { file_kernel_node_backup_backuppb_backup_proto_init() }
+func file_kernel_node_backup_backuppb_backup_proto_init() {
+	if File_kernel_node_backup_backuppb_backup_proto != nil {
 		return
 	}
-	file_kernel_backup_backuppb_backup_proto_msgTypes[0].OneofWrappers = []any{
+	file_kernel_node_backup_backuppb_backup_proto_msgTypes[0].OneofWrappers = []any{
 		(*Part_Header)(nil),
 		(*Part_Entry)(nil),
 		(*Part_EndOfLog)(nil),
@@ -446,17 +446,17 @@ func file_kernel_backup_backuppb_backup_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_backup_backuppb_backup_proto_rawDesc), len(file_kernel_backup_backuppb_backup_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_node_backup_backuppb_backup_proto_rawDesc), len(file_kernel_node_backup_backuppb_backup_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_kernel_backup_backuppb_backup_proto_goTypes,
-		DependencyIndexes: file_kernel_backup_backuppb_backup_proto_depIdxs,
-		MessageInfos:      file_kernel_backup_backuppb_backup_proto_msgTypes,
+		GoTypes:           file_kernel_node_backup_backuppb_backup_proto_goTypes,
+		DependencyIndexes: file_kernel_node_backup_backuppb_backup_proto_depIdxs,
+		MessageInfos:      file_kernel_node_backup_backuppb_backup_proto_msgTypes,
 	}.Build()
-	File_kernel_backup_backuppb_backup_proto = out.File
-	file_kernel_backup_backuppb_backup_proto_goTypes = nil
-	file_kernel_backup_backuppb_backup_proto_depIdxs = nil
+	File_kernel_node_backup_backuppb_backup_proto = out.File
+	file_kernel_node_backup_backuppb_backup_proto_goTypes = nil
+	file_kernel_node_backup_backuppb_backup_proto_depIdxs = nil
 }
