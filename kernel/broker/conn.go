@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/topology"

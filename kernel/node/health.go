@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/kernel/placement"

@@ -16,10 +16,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"

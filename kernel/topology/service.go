@@ -15,9 +15,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"

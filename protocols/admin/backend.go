@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )

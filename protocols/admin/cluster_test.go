@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 )
 
 // fakeCluster is a node and its cluster. It records the last operation.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 )
 
 func startWithPeers(t *testing.T, f *fakeCluster) *testNode {

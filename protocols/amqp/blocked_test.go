@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 

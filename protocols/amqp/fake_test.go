@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
 )

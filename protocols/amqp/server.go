@@ -10,8 +10,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )

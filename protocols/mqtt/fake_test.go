@@ -12,7 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/storage/record"
