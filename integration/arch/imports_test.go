@@ -33,7 +33,7 @@ var allowedImports = []struct {
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
 	{"protocols/kafka", append([]string{"protocols/kafka"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/pattern"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/auth/pattern"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},

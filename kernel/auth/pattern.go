@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/pattern"
+	"github.com/trivium-mq/trivium/kernel/auth/pattern"
 )
 
 const (

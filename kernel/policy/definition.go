@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/pattern"
+	"github.com/trivium-mq/trivium/kernel/auth/pattern"
 )
 
 // Names of the settings that a definition may have.

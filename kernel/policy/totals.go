@@ -2,7 +2,7 @@ package policy
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/pattern"
+	"github.com/trivium-mq/trivium/kernel/auth/pattern"
 )
 
 const (

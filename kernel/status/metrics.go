@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/pattern"
+	"github.com/trivium-mq/trivium/kernel/auth/pattern"
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
