@@ -49,7 +49,7 @@ var adapterImports = []string{
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
 	"kernel/node/backup", "kernel/node/datadir", "kernel/node", "kernel/placement",
-	"kernel/consumergroup", "kernel/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
+	"kernel/consumergroup", "kernel/datagroup/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 
 // storeLayers orders the packages in kernel/placement/internal. Each may import only earlier

@@ -15,7 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
-	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
