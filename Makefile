@@ -17,7 +17,7 @@ JOBS ?= 4
 GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt \
 	$(GO) test -json -count=1 -p $(JOBS)
 # The longest-running packages start first.
-PACKAGES ?= ./kernel/placement ./kernel/broker ./metasvc/cluster ./integration/cluster ./metasvc/... ./...
+PACKAGES ?= ./kernel/datagroup/store ./kernel/broker ./metasvc/cluster ./integration/cluster ./metasvc/... ./...
 RACE_PACKAGES ?= ./kernel/broker ./kernel/auth ./metasvc/rpc ./kernel/session ./storage/raftgroup ./storage/raftgroup/transport ./sharegroup/... ./storage/... ./protocols/...
 
 .PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
@@ -71,10 +71,10 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
-	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/placement
+	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/datagroup/store
 
 simulate: ## simulate SEEDS cluster histories (default 200000) and STREAMS stream histories (1000), from seed FIRST (1)
-	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/placement ./metasvc
+	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
 	TRIVIUM_HISTORIES=$(or $(STREAMS),1000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (25 minutes; needs root)

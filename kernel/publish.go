@@ -16,7 +16,7 @@ type Completion interface {
 	// Completed reports the outcome of the publish made with token, exactly
 	// once per accepted publish. It may be called from within the publishing
 	// call (nothing durable to wait for) or from a kernel goroutine, one call
-	// at a time per placement group but concurrently between groups. It must
+	// at a time per data group but concurrently between groups. It must
 	// not block and must not call back into the kernel.
 	Completed(token uint64, res Result)
 	// Flush follows a run of Completed calls, so that replies may be coalesced.

@@ -48,12 +48,12 @@ var adapterImports = []string{
 // storeUsers are the only kernel packages that may import the message store. They open it or
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
-	"kernel/node/backup", "kernel/node/datadir", "kernel/node", "kernel/placement",
+	"kernel/node/backup", "kernel/node/datadir", "kernel/node", "kernel/datagroup/store",
 	"kernel/consumergroup", "kernel/datagroup/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 
-// storeLayers orders the packages in kernel/placement/internal. Each may import only earlier
-// ones, and none may import kernel/placement.
+// storeLayers orders the packages in kernel/datagroup/store/internal. Each may import only earlier
+// ones, and none may import kernel/datagroup/store.
 var storeLayers = []string{"entry", "dedup", "kvstate", "repair", "snapshot", "fsm"}
 
 // publicKernelOnly lists directories that may import the packages in exact, but not
@@ -111,12 +111,12 @@ func under(folder, prefix string) bool {
 }
 
 func allowed(folder, imported string) bool {
-	const internal = "kernel/placement/internal/"
-	if layer, ok := strings.CutPrefix(folder, internal); ok && under(imported, "kernel/placement") {
+	const internal = "kernel/datagroup/store/internal/"
+	if layer, ok := strings.CutPrefix(folder, internal); ok && under(imported, "kernel/datagroup/store") {
 		below := slices.Index(storeLayers, strings.TrimPrefix(imported, internal))
 		return below >= 0 && below < slices.Index(storeLayers, layer)
 	}
-	if under(folder, "kernel") && under(imported, "kernel/placement") {
+	if under(folder, "kernel") && under(imported, "kernel/datagroup/store") {
 		return slices.ContainsFunc(storeUsers, func(user string) bool { return under(folder, user) })
 	}
 	var best []string

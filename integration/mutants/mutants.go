@@ -5,7 +5,7 @@
 // Each file in patches describes one mutant. It starts with a description, followed by
 // one or more edits:
 //
-//	@ kernel/placement
+//	@ kernel/datagroup/store
 //	- if b.keep[i] {
 //	+ if b.keep[i] && !MUTANT {
 //

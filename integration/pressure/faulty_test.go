@@ -12,7 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
@@ -43,7 +43,7 @@ func openFaulty(t *testing.T, dir string, flushBytes int64) (n *faulty, end func
 	n = &faulty{fault: vfstest.NewFault(vfs.OS()), served: make(chan error, 3)}
 	var err error
 	n.broker, err = broker.Open(t.Context(), broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
-		Limits: broker.Limits{Store: placement.Limits{FlushBytes: flushBytes}}})
+		Limits: broker.Limits{Store: store.Limits{FlushBytes: flushBytes}}})
 	harness.Must(t, err)
 	harness.Must(t, n.broker.WaitReady(t.Context()))
 	k, err := kafka.NewServer(n.broker, kafka.Config{NodeID: 1, Node: n.broker.Node.ID(), ClusterID: "test", Log: log})

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -125,7 +125,7 @@ func ready(b *Broker, queue string) int64 {
 }
 
 // storeOf returns the store of a topic's leader, once it has applied the current catalog.
-func storeOf(t testing.TB, b *Broker, topic *kernel.Topic) *placement.Group {
+func storeOf(t testing.TB, b *Broker, topic *kernel.Topic) *store.Group {
 	t.Helper()
 	var l *leader.Leader
 	until(t, "this node leads "+topic.Location.String(), func() (ok bool) { l, ok = b.host.Leader(topic.Location); return ok })

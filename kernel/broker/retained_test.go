@@ -10,8 +10,8 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/live"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -180,7 +180,7 @@ func TestRetainedExpires(t *testing.T) {
 }
 
 // homeStore returns the store of the home group of a connection's tenant.
-func homeStore(t testing.TB, c *Conn) *placement.Group {
+func homeStore(t testing.TB, c *Conn) *store.Group {
 	return storeOf(t, c.b, &kernel.Topic{Location: c.Tenant().Home()})
 }
 
@@ -233,10 +233,10 @@ func TestStartWithManyRetained(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
-	var puts []placement.KV
+	var puts []store.KV
 	for i := range n {
 		name := fmt.Sprintf("site/%d/temperature", i)
-		puts = append(puts, placement.KV{Key: retained.Key(retained.Scope(c.Tenant()), name), Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
+		puts = append(puts, store.KV{Key: retained.Key(retained.Scope(c.Tenant()), name), Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
 		if len(puts) == 1000 {
 			if err := homeStore(t, c).Put(soon(t), puts); err != nil {
 				t.Fatal(err)

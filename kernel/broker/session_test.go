@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
@@ -51,7 +51,7 @@ func subscribe(t testing.TB, s *session.Session, filter string, qos byte) (sessi
 }
 
 // sessionStore returns the store that holds the sessions of the default tenant.
-func sessionStore(t testing.TB, b *Broker) *placement.Group {
+func sessionStore(t testing.TB, b *Broker) *store.Group {
 	t.Helper()
 	tenant, _ := b.View.Tenant(kernel.DefaultTenant)
 	return storeOf(t, b, &kernel.Topic{Location: tenant.Home()})

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -73,10 +73,10 @@ func topicDeleted(state *catalog.State, o *pb.Offset) bool {
 
 // deleteKeys deletes the matching keys that start with prefix.
 func (st *state) deleteKeys(prefix []byte, match func(key, value []byte) bool) error {
-	var keys []placement.KV
+	var keys []store.KV
 	err := st.leader.Store().Iterate(prefix, func(key, value []byte) error {
 		if match(key, value) {
-			keys = append(keys, placement.KV{Key: bytes.Clone(key)})
+			keys = append(keys, store.KV{Key: bytes.Clone(key)})
 		}
 		return st.leader.Context().Err()
 	})

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -193,9 +193,9 @@ func (s faultyStream) RecvMsg(m any) error {
 type testQueue struct {
 	*testCluster
 	loc   kernel.Location
-	store *placement.Group
-	set   *placement.TargetSet
-	id    placement.GroupID
+	store *store.Group
+	set   *store.TargetSet
+	id    store.GroupID
 
 	joinMu    sync.Mutex
 	joins     []JoinRequest
@@ -205,22 +205,22 @@ type testQueue struct {
 var testTargets = &Targets{Partitions: []Partition{{Topic: kernel.TopicID{1}, Index: 0}}, Revision: 7}
 
 func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
-	store, err := placement.OpenVolatile(placement.Config{Logger: zerolog.Nop(), Shards: 1})
+	replica, err := store.OpenVolatile(store.Config{Logger: zerolog.Nop(), Shards: 1})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.t.Cleanup(func() { store.Close() })
+	c.t.Cleanup(func() { replica.Close() })
 	ctx, topic := c.t.Context(), testTargets.Partitions[0].Topic
-	if err := store.WaitReady(ctx); err != nil {
+	if err := replica.WaitReady(ctx); err != nil {
 		c.t.Fatal(err)
 	}
-	batch := store.NewBatch(placement.VolatileTerm)
+	batch := replica.NewBatch(store.VolatileTerm)
 	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, []int32{0}, kernel.Retention{}, 1)
-	batch.CreateGroup(placement.GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
+	batch.CreateGroup(store.GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
 	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)
 	}
-	q := &testQueue{testCluster: c, loc: loc, store: store, set: store.Targets(store.Topics()[0].Partitions[0].ID), id: store.Groups()[0].ID}
+	q := &testQueue{testCluster: c, loc: loc, store: replica, set: replica.Targets(replica.Topics()[0].Partitions[0].ID), id: replica.Groups()[0].ID}
 	q.moveTo(leader)
 	return q
 }
@@ -298,7 +298,7 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 }
 
 type queueMember struct {
-	*placement.Consumer
+	*store.Consumer
 	queue       *testQueue
 	replayStart []int64
 	left        sync.Once

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 // TestContract runs each case on the leader's node and on another one.
@@ -234,7 +234,7 @@ func contractExclusive(t *testing.T, q *testQueue, node int) {
 
 func contractDeletion(t *testing.T, q *testQueue, node int) {
 	c := q.join(node, kernel.ConsumerOptions{})
-	batch := q.store.NewBatch(placement.VolatileTerm)
+	batch := q.store.NewBatch(store.VolatileTerm)
 	batch.DropTopic(testTargets.Partitions[0].Topic, 2)
 	if err := batch.Commit(t.Context()); err != nil {
 		t.Fatal(err)

@@ -59,7 +59,7 @@ type LogPart struct {
 	Err error
 }
 
-// Log is a partition on this node. Package placement documents its methods.
+// Log is a partition on this node. Package store documents its methods.
 type Log interface {
 	Bounds() (start, end int64)
 	Read(offset int64, maxBytes int, dst []byte) ([]byte, error)

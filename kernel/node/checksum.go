@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 // Checksums reads all replicated data of this node and returns the checksums of the catalog
@@ -49,7 +49,7 @@ func (n *Node) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) 
 	return out, nil
 }
 
-func checksumOf(group uint32, t *kernel.Topic, id placement.PartitionID, c placement.Checksum) kernel.ReplicaChecksum {
+func checksumOf(group uint32, t *kernel.Topic, id store.PartitionID, c store.Checksum) kernel.ReplicaChecksum {
 	return kernel.ReplicaChecksum{
 		Group: group, Tenant: t.Tenant, Topic: t.Name, Kind: t.Kind, Partition: uint64(id),
 		Index: c.Index, Start: c.Start, End: c.End, Records: c.Records, Windows: c.Windows,

@@ -18,9 +18,9 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -52,11 +52,11 @@ func testConfig(t *testing.T, id, dir string) Config {
 	return Config{
 		DataDir: dir, NodeID: id, Logger: log, Discards: kernel.NewDiscards(log),
 		OnFailure:     func(error) {},
-		OnLead:        func(uint32, *placement.Group, uint64) {},
+		OnLead:        func(uint32, *store.Group, uint64) {},
 		OnYield:       func(context.Context, uint32) func() { return func() {} },
-		OnKV:          func(uint32, uint64, []placement.KV) {},
-		OnDeadLetters: func(uint32, *placement.DeadLetterBatch) { t.Error("unexpected dead letters") },
-		OnCorruption:  func(uint32, kernel.TopicID, int32, placement.CorruptRange) { t.Error("unexpected corruption") },
+		OnKV:          func(uint32, uint64, []store.KV) {},
+		OnDeadLetters: func(uint32, *store.DeadLetterBatch) { t.Error("unexpected dead letters") },
+		OnCorruption:  func(uint32, kernel.TopicID, int32, store.CorruptRange) { t.Error("unexpected corruption") },
 	}
 }
 
@@ -178,7 +178,7 @@ func put(t *testing.T, nodes []*Node, groups uint32, key string) {
 	for id := uint32(1); id <= groups; id++ {
 		until(t, func() error {
 			for _, n := range nodes {
-				if store, ok := n.Replica(id); ok && store.Put(t.Context(), []placement.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
+				if replica, ok := n.Replica(id); ok && replica.Put(t.Context(), []store.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
 					return nil
 				}
 			}

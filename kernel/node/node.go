@@ -15,10 +15,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -34,7 +34,7 @@ type Config struct {
 	NodeID      string    // empty means the stored ID, or a random one
 	Version     string
 	Cluster     Cluster
-	Limits      placement.Limits
+	Limits      store.Limits
 	CacheBytes  int64            // memory for records not yet flushed to segments
 	MemoryBytes int64            // limit of the memory alarm; 0 disables it
 	Now         func() time.Time // nil means kernel.Now
@@ -55,14 +55,14 @@ type Config struct {
 	// new term may follow without a 0 in between. Calls for one group are sequential and must
 	// return quickly. The store serves once its WaitReady returns. Close does not report the
 	// end of a term.
-	OnLead func(group uint32, store *placement.Group, term uint64)
+	OnLead func(group uint32, store *store.Group, term uint64)
 	// OnYield is called before a planned transfer of a data group's leadership, and must
 	// return when ctx ends. resume is called when the transfer has succeeded or failed.
 	OnYield func(ctx context.Context, group uint32) (resume func())
-	// OnDeadLetters, OnKV and OnCorruption are the callbacks of placement.Config.
-	OnDeadLetters func(group uint32, b *placement.DeadLetterBatch)
-	OnKV          func(group uint32, index uint64, written []placement.KV)
-	OnCorruption  func(group uint32, topic kernel.TopicID, partition int32, bad placement.CorruptRange)
+	// OnDeadLetters, OnKV and OnCorruption are the callbacks of store.Config.
+	OnDeadLetters func(group uint32, b *store.DeadLetterBatch)
+	OnKV          func(group uint32, index uint64, written []store.KV)
+	OnCorruption  func(group uint32, topic kernel.TopicID, partition int32, bad store.CorruptRange)
 }
 
 // Cluster configures communication between nodes.
@@ -109,7 +109,7 @@ type Node struct {
 	replicas  atomic.Pointer[[]Replica]
 	walRef    atomic.Pointer[wal.WAL] // same as WAL, but safe to read during Open
 	leaders   cluster.Leaders
-	budget    placement.NodeBudget
+	budget    store.NodeBudget
 	diskState diskState
 
 	started    atomic.Bool

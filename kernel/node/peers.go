@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -186,8 +186,8 @@ func (n *Node) transport(group uint32) func() (raft.Transport, error) {
 	return func() (raft.Transport, error) { return n.Cluster.Transport(group) }
 }
 
-// source is where the placement group gets segments that this node lacks.
-func (n *Node) source() placement.Source {
+// source is where the data group gets segments that this node lacks.
+func (n *Node) source() store.Source {
 	if n.Cluster == nil {
 		return nil
 	}

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -20,7 +20,7 @@ import (
 // Replica is this node's replica of a data group.
 type Replica struct {
 	ID    uint32
-	Store *placement.Group
+	Store *store.Group
 }
 
 // Replicas returns the open replicas, sorted by ID. The caller must not modify the slice. A
@@ -33,7 +33,7 @@ func (n *Node) Replicas() []Replica {
 }
 
 // Replica returns this node's replica of a data group, if it has one.
-func (n *Node) Replica(id uint32) (*placement.Group, bool) {
+func (n *Node) Replica(id uint32) (*store.Group, bool) {
 	for _, r := range n.Replicas() {
 		if r.ID == id {
 			return r.Store, true
@@ -71,7 +71,7 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
 	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
 		return nil, err
 	}
-	var store *placement.Group
+	var replica *store.Group
 	opened := make(chan struct{})
 	defer close(opened)
 	cfg := n.storeConfig(id, bootstrap)
@@ -83,19 +83,19 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
 				term = l.Term
 			}
 			n.updateDisk(func(d *diskState) { include(d.leads, id, l.Leader) })
-			n.cfg.OnLead(id, store, term)
+			n.cfg.OnLead(id, replica, term)
 		}
 		n.leaders.SetLocal(id, l) // after OnLead, which registers the leader's services
 	}
-	store, err := placement.Open(cfg)
+	replica, err := store.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
-	n.setReplica(id, store)
-	g := n.clusterGroup(Replica{id, store})
+	n.setReplica(id, replica)
+	g := n.clusterGroup(Replica{id, replica})
 	g.Close = func() {
 		n.setReplica(id, nil)
-		store.Close()
+		replica.Close()
 		cfg.OnLead(raftgroup.Leadership{})
 		cfg.OnDisk(false, 0, 0)
 	}
@@ -103,7 +103,7 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
 }
 
 // setReplica adds a replica, or removes it if store is nil.
-func (n *Node) setReplica(id uint32, store *placement.Group) {
+func (n *Node) setReplica(id uint32, store *store.Group) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	list := slices.DeleteFunc(slices.Clone(n.Replicas()), func(r Replica) bool { return r.ID == id })
@@ -119,7 +119,7 @@ func (n *Node) dropReplica(id uint32, term, index uint64) error {
 	if err := datadir.DropGroup(n.fs, n.cfg.DataDir, n.WAL.Group(id), term, index); err != nil {
 		return err
 	}
-	return placement.ClearKV(n.kv, id)
+	return store.ClearKV(n.kv, id)
 }
 
 // clusterGroup describes a replica to the cluster.
@@ -134,15 +134,15 @@ func (n *Node) clusterGroup(r Replica) *cluster.Group {
 }
 
 // storeConfig returns the configuration of a replica.
-func (n *Node) storeConfig(id uint32, bootstrap bool) placement.Config {
+func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 	limits := n.cfg.Limits
 	if limits.FlushBytes == 0 {
 		limits.FlushBytes = n.logUnit
 	}
-	return placement.Config{
+	return store.Config{
 		ID: id, FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.GroupDir(id)),
 		WAL: n.WAL.Group(id), KV: n.kv, Cache: n.cache, Budget: &n.budget,
-		Raft: placement.Raft{
+		Raft: store.Raft{
 			NodeID: n.ID(), Bootstrap: n.bootstrapServers(bootstrap),
 			Transport: n.transport(id), Source: n.source(), Timing: n.timing(),
 			KeepBytes: 1,             // the log from the older checkpoint on is enough
@@ -156,17 +156,17 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) placement.Config {
 				d.free, d.floor = free, floor
 			})
 		},
-		OnDeadLetters: func(b *placement.DeadLetterBatch) {
+		OnDeadLetters: func(b *store.DeadLetterBatch) {
 			if n.awaitStart() {
 				n.cfg.OnDeadLetters(id, b)
 			}
 		},
-		Watch: func(index uint64, written []placement.KV) {
+		Watch: func(index uint64, written []store.KV) {
 			if n.awaitStart() {
 				n.cfg.OnKV(id, index, written)
 			}
 		},
-		OnCorruption: func(topic kernel.TopicID, partition int32, bad placement.CorruptRange) {
+		OnCorruption: func(topic kernel.TopicID, partition int32, bad store.CorruptRange) {
 			if n.awaitStart() {
 				n.cfg.OnCorruption(id, topic, partition, bad)
 			}
@@ -175,8 +175,8 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) placement.Config {
 }
 
 // VolatileConfig returns the configuration of a process's in-memory group.
-func (n *Node) VolatileConfig(id kernel.ProcessID) placement.Config {
-	return placement.Config{
+func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
+	return store.Config{
 		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache,
 		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards,
 		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
@@ -208,7 +208,7 @@ func (n *Node) yield(ctx context.Context, r Replica) (resume func()) {
 }
 
 // StoreLimits bounds the resources of the data groups.
-type StoreLimits = placement.Limits
+type StoreLimits = store.Limits
 
 // transferTo moves the leadership of a data group to another node.
 func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
@@ -32,7 +32,7 @@ func (s *Service) DeadLetters() (stored, retries uint64) {
 func (s *Service) DeniedDeadLetters() uint64 { return s.deadLettersDenied.Load() }
 
 // publishDeadLetters routes and stores a batch from a share group that this node leads.
-func (s *Service) publishDeadLetters(f *placement.DeadLetterBatch) {
+func (s *Service) publishDeadLetters(f *store.DeadLetterBatch) {
 	ctx, cancel := context.WithTimeout(s.ctx, deadLetterLeaseWait)
 	stale := s.awaitLease(ctx) != nil // the view may lack the target
 	cancel()
@@ -50,17 +50,17 @@ func (s *Service) publishDeadLetters(f *placement.DeadLetterBatch) {
 	}
 }
 
-func (s *Service) finishDeadLetter(f *placement.DeadLetterBatch, i int) {
+func (s *Service) finishDeadLetter(f *store.DeadLetterBatch, i int) {
 	s.deadLetters.Add(1)
 	f.Done(i, false)
 }
 
-func (s *Service) dropDeadLetter(f *placement.DeadLetterBatch, i int) {
+func (s *Service) dropDeadLetter(f *store.DeadLetterBatch, i int) {
 	s.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, f.Address.DiscardSource())
 	f.Done(i, false)
 }
 
-func (s *Service) retryDeadLetter(f *placement.DeadLetterBatch, i int) {
+func (s *Service) retryDeadLetter(f *store.DeadLetterBatch, i int) {
 	if f.Refused {
 		s.dropDeadLetter(f, i)
 		return
@@ -70,7 +70,7 @@ func (s *Service) retryDeadLetter(f *placement.DeadLetterBatch, i int) {
 }
 
 // publishDeadLetter routes and stores one dead letter.
-func (s *Service) publishDeadLetter(t *view.Tenant, from topology.Sender, f *placement.DeadLetterBatch, i int) {
+func (s *Service) publishDeadLetter(t *view.Tenant, from topology.Sender, f *store.DeadLetterBatch, i int) {
 	state := &f.Letters[i]
 	l, table := newLetter(f, state, s.cfg.Now().Unix(), s.cfg.Tables), t.Table()
 	msg := l.message(s.cfg.Tables, from)
@@ -136,7 +136,7 @@ func (s *Service) reportDeniedDeadLetter(tenant, user, queue, exchange, key stri
 // storeDeadLetter appends a dead letter to the targets that an earlier attempt did not reach.
 // At-least-once dead letters are appended to each target separately, so that a rejection
 // identifies its target.
-func (s *Service) storeDeadLetter(l *letter, f *placement.DeadLetterBatch, i int, revision uint64, topics []*route.Topic, delayed []target) {
+func (s *Service) storeDeadLetter(l *letter, f *store.DeadLetterBatch, i int, revision uint64, topics []*route.Topic, delayed []target) {
 	reached := f.Letters[i].Reached
 	topics = slices.DeleteFunc(topics, func(t *route.Topic) bool { return slices.Contains(reached, t.ID) })
 	c, width := &deadLetterCompletion{s: s, f: f, i: i}, max(len(topics), 1)
@@ -167,7 +167,7 @@ func (s *Service) storeDeadLetter(l *letter, f *placement.DeadLetterBatch, i int
 // index parts.
 type deadLetterCompletion struct {
 	s     *Service
-	f     *placement.DeadLetterBatch
+	f     *store.DeadLetterBatch
 	i     int
 	parts []target
 

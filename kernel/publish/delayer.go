@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/view"
@@ -38,7 +38,7 @@ func newDelayer(ctx context.Context, s *Service, t *view.Tenant, l *leader.Leade
 
 // delayLevel is one partition of the delay topic.
 type delayLevel struct {
-	part *placement.Partition
+	part *store.Partition
 
 	next    int64       // offset of the first message that has not been moved
 	leave   int64       // when that message leaves the level; 0 if it has not been read

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/view"
 )
@@ -24,7 +24,7 @@ type letter struct {
 // newLetter builds a dead letter: the record with a new address and history and without
 // its TTL. A configured dead-letter key replaces all routing keys. now is in Unix
 // seconds.
-func newLetter(f *placement.DeadLetterBatch, from *placement.DeadLetter, now int64, tables Tables) *letter {
+func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64, tables Tables) *letter {
 	v := from.Record
 	a := addressOf(v, f.Address.Topic)
 	l := &letter{exchange: f.Limits.DeadLetterExchange, key: a.key, table: a.table}

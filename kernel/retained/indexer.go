@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 // indexer indexes the retained messages of one data group for one term of its leader.
@@ -66,7 +66,7 @@ func (st *indexer) load() error {
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		if _, deleted := st.deleted[string(key)]; !deleted {
-			st.write(index, placement.KV{Key: key, Value: value})
+			st.write(index, store.KV{Key: key, Value: value})
 		}
 		return st.ctx.Err()
 	})
@@ -101,7 +101,7 @@ func (st *indexer) all() map[string]*Index {
 }
 
 // apply updates the indexes from writes in log order.
-func (st *indexer) apply(index uint64, written []placement.KV) {
+func (st *indexer) apply(index uint64, written []store.KV) {
 	for _, kv := range written {
 		if IsKey(kv.Key) {
 			st.mu.Lock()
@@ -112,7 +112,7 @@ func (st *indexer) apply(index uint64, written []placement.KV) {
 }
 
 // write indexes one write. st.mu is held.
-func (st *indexer) write(index uint64, kv placement.KV) {
+func (st *indexer) write(index uint64, kv store.KV) {
 	scope, topic, message, err := ParseEntry(kv.Key, kv.Value)
 	if err != nil {
 		st.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
@@ -137,7 +137,7 @@ func (st *indexer) write(index uint64, kv placement.KV) {
 
 // delete removes a topic from x, which may be nil. topic is empty if the key is hashed. st.mu
 // is held.
-func (st *indexer) delete(x *Index, topic string, kv placement.KV) {
+func (st *indexer) delete(x *Index, topic string, kv store.KV) {
 	upTo := kv.UpTo
 	if upTo == 0 {
 		upTo = math.MaxUint64

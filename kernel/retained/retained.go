@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -71,7 +71,7 @@ func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), stores: make(map[uint32]*indexer)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.unwatch = cfg.View.Watch(s.watch)
-	cfg.Host.OnKV(func(group uint32, index uint64, written []placement.KV) {
+	cfg.Host.OnKV(func(group uint32, index uint64, written []store.KV) {
 		if st := s.store(group); st != nil {
 			st.apply(index, written)
 		}

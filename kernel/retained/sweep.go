@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -93,9 +93,9 @@ func (st *indexer) expire(scope string, x *Index) (next int64, err error) {
 		if len(list) == 0 {
 			return next, nil
 		}
-		gone := make([]placement.KV, len(list))
+		gone := make([]store.KV, len(list))
 		for i, e := range list {
-			gone[i] = placement.KV{Key: Key(scope, e.Name), UpTo: e.Index}
+			gone[i] = store.KV{Key: Key(scope, e.Name), UpTo: e.Index}
 		}
 		if err := st.put(gone); err != nil {
 			for _, e := range list {
@@ -118,9 +118,9 @@ func (st *indexer) dropScope(scope string) error {
 		return nil
 	}
 	for {
-		var gone []placement.KV
+		var gone []store.KV
 		err := st.leader.Store().Iterate(TenantPrefix(scope), func(key, _ []byte) error {
-			if gone = append(gone, placement.KV{Key: bytes.Clone(key)}); len(gone) == sweepBatch {
+			if gone = append(gone, store.KV{Key: bytes.Clone(key)}); len(gone) == sweepBatch {
 				return kv.ErrStop
 			}
 			return nil
@@ -145,7 +145,7 @@ func (st *indexer) dropScope(scope string) error {
 	return nil
 }
 
-func (st *indexer) put(writes []placement.KV) error {
+func (st *indexer) put(writes []store.KV) error {
 	ctx, cancel := context.WithTimeout(st.ctx, rpc.Timeout)
 	defer cancel()
 	return st.leader.Put(ctx, writes)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
 
@@ -22,7 +22,7 @@ const (
 // messages. Sessions share one stored copy, so a backlog is the part of the topic after the
 // session's position. A periodic sweep keeps this work off the publish path.
 func (m *manager) limitBacklogs() {
-	topics := make(map[kernel.TopicID][]placement.GroupInfo)
+	topics := make(map[kernel.TopicID][]store.GroupInfo)
 	for _, g := range m.store.Groups() {
 		if !g.Spec.Address.IsSession() {
 			continue
@@ -31,12 +31,12 @@ func (m *manager) limitBacklogs() {
 			topics[g.Spec.Topic] = append(topics[g.Spec.Topic], g)
 		}
 	}
-	var puts []placement.KV
+	var puts []store.KV
 	marks := make(map[kernel.TopicID]*sessionpb.Marks)
 	err := m.store.Iterate([]byte(marksPrefix), func(key, value []byte) error {
 		id := kernelpb.TopicID(key[len(marksPrefix):])
 		if topics[id] == nil {
-			puts = append(puts, placement.KV{Key: marksKey(id)})
+			puts = append(puts, store.KV{Key: marksKey(id)})
 			return nil
 		}
 		marks[id] = &sessionpb.Marks{}
@@ -56,20 +56,20 @@ func (m *manager) limitBacklogs() {
 
 // limitBacklog applies the limits to the backlogs on one topic, and returns the write that
 // updates its time marks, if they change.
-func (m *manager) limitBacklog(id kernel.TopicID, groups []placement.GroupInfo, stored []*sessionpb.Marks_Mark) ([]placement.KV, error) {
+func (m *manager) limitBacklog(id kernel.TopicID, groups []store.GroupInfo, stored []*sessionpb.Marks_Mark) ([]store.KV, error) {
 	now, age := m.cfg.Now().UnixMilli(), m.cfg.Limits.BacklogAge.Milliseconds()
 	cuts, err := m.store.SizeOffsets(id, m.cfg.Limits.BacklogBytes)
 	if cuts == nil {
-		cuts = make(map[placement.PartitionID]int64)
+		cuts = make(map[store.PartitionID]int64)
 	}
 	marks := stored
 	for ; len(marks) > 0 && now-marks[0].At >= age; marks = marks[1:] {
 		for part, end := range marks[0].Ends {
-			cuts[placement.PartitionID(part)] = max(cuts[placement.PartitionID(part)], end)
+			cuts[store.PartitionID(part)] = max(cuts[store.PartitionID(part)], end)
 		}
 	}
 	if len(cuts) > 0 {
-		err = errors.Join(err, forEach(groups, func(_ int, g placement.GroupInfo) error { return m.trim(g, cuts) }))
+		err = errors.Join(err, forEach(groups, func(_ int, g store.GroupInfo) error { return m.trim(g, cuts) }))
 	}
 	if n := len(marks); n > 0 && now-marks[n-1].At < age/backlogMarks && n == len(stored) {
 		return nil, err
@@ -78,7 +78,7 @@ func (m *manager) limitBacklog(id kernel.TopicID, groups []placement.GroupInfo, 
 	for part, end := range m.store.Ends(id) {
 		mark.Ends[uint64(part)] = end
 	}
-	return []placement.KV{encode(marksKey(id), &sessionpb.Marks{Marks: append(marks, mark)})}, err
+	return []store.KV{encode(marksKey(id), &sessionpb.Marks{Marks: append(marks, mark)})}, err
 }
 
 // logExpiredBacklog logs the messages that an expired session has not received. The store counts
@@ -108,7 +108,7 @@ func (r *record) logExpiredBacklog() {
 }
 
 // trim drops a session's messages below the given offsets.
-func (m *manager) trim(g placement.GroupInfo, cuts map[placement.PartitionID]int64) error {
+func (m *manager) trim(g store.GroupInfo, cuts map[store.PartitionID]int64) error {
 	n, err := m.store.PurgeBelow(m.ctx, g.ID, cuts)
 	if kernel.CodeOf(err) == kernel.CodeNotFound {
 		return nil // the session was just deleted

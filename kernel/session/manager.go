@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -32,7 +32,7 @@ type manager struct {
 	*Service
 	ctx    context.Context // ends with the term
 	leader *leader.Leader
-	store  *placement.Group
+	store  *store.Group
 	ready  chan struct{} // closed once the store shows the writes of earlier terms
 	rescan chan struct{} // capacity 1
 	epochs atomic.Uint64
@@ -84,7 +84,7 @@ func (m *manager) run() {
 	defer m.cfg.View.Watch(m.watch)()
 	defer m.stopTimers()
 	// Writes apply in order, so one more shows that all earlier ones have been applied.
-	if !m.retry(func() error { return m.leader.Put(m.ctx, []placement.KV{{Key: []byte(sessionPrefix)}}) }) {
+	if !m.retry(func() error { return m.leader.Put(m.ctx, []store.KV{{Key: []byte(sessionPrefix)}}) }) {
 		return
 	}
 	close(m.ready)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
@@ -98,7 +98,7 @@ func (r *record) dropMessage(err error) {
 
 // flush commits the record with more, and then publishes its outbox in order. A message that
 // cannot be published yet stays in the outbox and is not an error.
-func (r *record) flush(more ...placement.KV) error {
+func (r *record) flush(more ...store.KV) error {
 	if err := r.commit(more...); err != nil {
 		return err
 	}

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -17,7 +17,7 @@ import (
 // packetIDServer implements sessionpb.PacketIDsServer at a data group's leader.
 type packetIDServer struct {
 	sessionpb.UnsafePacketIDsServer
-	store *placement.Group
+	store *store.Group
 }
 
 func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDRequest) (*sessionpb.GroupState, error) {
@@ -33,7 +33,7 @@ func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDReques
 }
 
 func (s packetIDServer) Update(ctx context.Context, req *sessionpb.PacketIDRequest) (*kernelpb.Empty, error) {
-	u := placement.SessionUpdate{Sequence: req.Sequence}
+	u := store.SessionUpdate{Sequence: req.Sequence}
 	for _, id := range req.Release {
 		u.Release = append(u.Release, uint16(id))
 	}

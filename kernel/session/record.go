@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
 
@@ -39,12 +39,12 @@ func (r *record) read() error {
 }
 
 // commit stores the record, if it has changed, together with more.
-func (r *record) commit(more ...placement.KV) error {
+func (r *record) commit(more ...store.KV) error {
 	if !r.dirty && len(more)+len(r.entry.unsaved) == 0 {
 		return nil
 	}
 	for {
-		put := placement.KV{Key: r.key()}
+		put := store.KV{Key: r.key()}
 		if r.Epoch != 0 || len(r.Outbox) > 0 {
 			put = encode(put.Key, r.Session)
 		}
@@ -168,7 +168,7 @@ func (r *record) end() {
 
 // remove deletes the share groups, QoS 2 state and subscriptions of an ended session, and then
 // clears the record. It returns writes for the next commit.
-func (r *record) remove() (deletes []placement.KV, err error) {
+func (r *record) remove() (deletes []store.KV, err error) {
 	subs, err := r.subscriptions()
 	if err != nil {
 		return nil, err
@@ -189,7 +189,7 @@ func (r *record) remove() (deletes []placement.KV, err error) {
 	size := 0
 	for _, sub := range subs {
 		key := r.subscriptionKey(sub.Filter)
-		deletes = append(deletes, placement.KV{Key: key})
+		deletes = append(deletes, store.KV{Key: key})
 		if size += len(key); size >= deleteBatch {
 			if err := r.commit(deletes...); err != nil {
 				return nil, err
@@ -203,7 +203,7 @@ func (r *record) remove() (deletes []placement.KV, err error) {
 
 // settle stores the record and does the work that it lists.
 func (r *record) settle() error {
-	var deletes []placement.KV
+	var deletes []store.KV
 	if r.Ended {
 		var err error
 		if deletes, err = r.remove(); err != nil {

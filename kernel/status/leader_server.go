@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -19,7 +19,7 @@ type leaderServer struct {
 	s *Service
 	l *leader.Leader
 
-	queues  series[placement.GroupID]
+	queues  series[store.GroupID]
 	topics  series[kernel.TopicID]
 	sampled atomic.Pointer[statuspb.GroupTotals] // nil before the first sample
 }
@@ -50,7 +50,7 @@ func (v *leaderServer) checkTerm() error {
 	return nil
 }
 
-func (v *leaderServer) describe(g *statuspb.ShareGroup, id placement.GroupID, addr kernel.GroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
+func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.GroupID, addr kernel.GroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
 	store := v.l.Store()
 	current, consumers := v.counts(id, addr, topic)
 	if addr.IsPrivate() { // there may be very many, and no listing shows their rates
@@ -86,7 +86,7 @@ func (v *leaderServer) describe(g *statuspb.ShareGroup, id placement.GroupID, ad
 	}
 }
 
-func newProgress(progress []placement.Progress) (list []*datagrouppb.Progress) {
+func newProgress(progress []store.Progress) (list []*datagrouppb.Progress) {
 	for _, p := range progress {
 		list = append(list, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled})
 	}
@@ -94,7 +94,7 @@ func newProgress(progress []placement.Progress) (list []*datagrouppb.Progress) {
 }
 
 // counts returns the counters of a share group, including those of its replay consumers.
-func (v *leaderServer) counts(id placement.GroupID, addr kernel.GroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
+func (v *leaderServer) counts(id store.GroupID, addr kernel.GroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
 	store := v.l.Store()
 	ready, held, consumers, delivered, settled := store.Stats(id)
 	readers, replayed, replaySettled := v.l.ReplayStats(id)
@@ -149,7 +149,7 @@ func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) 
 }
 
 // totals sums the share groups. It calls each, unless it is nil, for those that are not private.
-func (v *leaderServer) totals(each func(placement.GroupInfo)) *statuspb.GroupTotals {
+func (v *leaderServer) totals(each func(store.GroupInfo)) *statuspb.GroupTotals {
 	loc, store := v.l.Location(), v.l.Store()
 	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
 	for _, g := range store.Groups() {
@@ -172,15 +172,15 @@ func (v *leaderServer) totals(each func(placement.GroupInfo)) *statuspb.GroupTot
 }
 
 func (v *leaderServer) sample(now time.Time) {
-	state, store := v.s.cfg.View.State(), v.l.Store()
-	v.sampled.Store(v.totals(func(g placement.GroupInfo) {
+	state, replica := v.s.cfg.View.State(), v.l.Store()
+	v.sampled.Store(v.totals(func(g store.GroupInfo) {
 		if topic, ok := state.TopicByID(g.Spec.Topic); ok {
 			current, _ := v.counts(g.ID, g.Spec.Address, topic)
 			v.queues.record(g.ID, now, current)
 		}
 	}))
-	for _, id := range store.TopicIDs() {
-		if n := store.Published(id); n > 0 {
+	for _, id := range replica.TopicIDs() {
+		if n := replica.Published(id); n > 0 {
 			v.topics.record(id, now, counts{statuspb.Published: int64(n)})
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth/pattern"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 var descs []*prometheus.Desc
@@ -120,8 +120,8 @@ func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 }
 
 // stores returns this node's replicas and its in-memory store by their group label.
-func (s *Service) stores() map[string]*placement.Group {
-	stores := map[string]*placement.Group{}
+func (s *Service) stores() map[string]*store.Group {
+	stores := map[string]*store.Group{}
 	for _, r := range s.cfg.Node.Replicas() {
 		stores[strconv.Itoa(int(r.ID))] = r.Store
 	}
@@ -138,7 +138,7 @@ func (s *Service) stores() map[string]*placement.Group {
 func (s *Service) redelivered() uint64 {
 	s.redeliveries.Lock()
 	defer s.redeliveries.Unlock()
-	current := map[*placement.Group]uint64{}
+	current := map[*store.Group]uint64{}
 	for _, store := range s.stores() {
 		current[store] = store.Metrics().Redelivered.Load()
 		s.redeliveries.total += current[store] - s.redeliveries.last[store]
@@ -147,7 +147,7 @@ func (s *Service) redelivered() uint64 {
 	return s.redeliveries.total
 }
 
-func collectStore(ch chan<- prometheus.Metric, name string, m *placement.Metrics) {
+func collectStore(ch chan<- prometheus.Metric, name string, m *store.Metrics) {
 	for _, v := range []struct {
 		desc  *prometheus.Desc
 		value uint64

@@ -20,8 +20,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
@@ -75,7 +75,7 @@ type Service struct {
 	redeliveries struct {
 		sync.Mutex
 		total uint64
-		last  map[*placement.Group]uint64
+		last  map[*store.Group]uint64
 	}
 
 	stop    context.CancelFunc

@@ -32,7 +32,7 @@ var ErrNoSegment = errors.New("cluster: no other node has the segment")
 
 // Segment reads a group's segment from another replica, starting at byte offset from.
 // Successive calls rotate through the peers, because one copy may be corrupt. A failed
-// read can be resumed at the offset it reached. Segment implements placement.Source.
+// read can be resumed at the offset it reached. Segment implements store.Source.
 func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error) {
 	list := n.holders(group)
 	turn, without := int(n.asked.Add(1)), 0

@@ -146,7 +146,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 			var serves atomic.Bool
 			r.node.onPublish = func(p published) (int, error) {
 				if !serves.Load() {
-					return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "the placement group does not lead here")
+					return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "the data group does not lead here")
 				}
 				p.done.Completed(p.token, kernel.Result{})
 				p.done.Flush()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -35,8 +35,8 @@ var errDelayed = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes w
 type resolved struct {
 	leader     *Leader
 	generation atomic.Uint64 // of the reconciler, when the topics last matched the view
-	parts      []placement.PartitionID
-	set        *placement.TargetSet
+	parts      []store.PartitionID
+	set        *store.TargetSet
 }
 
 // delayedAppends holds the appends whose topics do not match the view yet, and all later ones, to
@@ -139,7 +139,7 @@ func (l *Leader) cached(targets *datagroup.Targets) *resolved {
 // lookUp finds partitions in the store. A deleted one gets ID 0, whose records the store counts as
 // discarded.
 func (l *Leader) lookUp(partitions []datagroup.Partition) *resolved {
-	r := &resolved{leader: l, parts: make([]placement.PartitionID, len(partitions))}
+	r := &resolved{leader: l, parts: make([]store.PartitionID, len(partitions))}
 	for i, id := range partitions {
 		if p, err := l.store.PartitionOf(id.Topic, id.Index); err == nil {
 			r.parts[i] = p.ID()
@@ -168,10 +168,10 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 	return l.store.Append(r.set, a.Record, done, token)
 }
 
-func storePuts(puts []datagroup.KV) []placement.KV {
-	out := make([]placement.KV, len(puts))
+func storePuts(puts []datagroup.KV) []store.KV {
+	out := make([]store.KV, len(puts))
 	for i, kv := range puts {
-		out[i] = placement.KV{Key: kv.Key, Value: kv.Value}
+		out[i] = store.KV{Key: kv.Key, Value: kv.Value}
 	}
 	return out
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 const (
@@ -38,7 +38,7 @@ type corruptRange struct {
 	name        string // of the topic
 	partition   int32
 	first, last int64
-	permanent   bool // see placement.CorruptRange
+	permanent   bool // see store.CorruptRange
 	tries       int
 	at          time.Time // of the last try
 	lost        bool      // consumers skip the range
@@ -56,7 +56,7 @@ type corruptRanges struct {
 
 // record logs a corrupt range and reports whether consumers should skip it. sure means
 // that it was already retried.
-func (d *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad placement.CorruptRange, sure bool) (lost bool) {
+func (d *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad store.CorruptRange, sure bool) (lost bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -87,7 +87,7 @@ func (d *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition i
 
 // find returns the range that contains bad, a skipped range directly before it, or a new
 // one.
-func (d *corruptRanges) find(t *kernel.Topic, partition int32, bad placement.CorruptRange, now time.Time) (r *corruptRange, fresh bool) {
+func (d *corruptRanges) find(t *kernel.Topic, partition int32, bad store.CorruptRange, now time.Time) (r *corruptRange, fresh bool) {
 	i := slices.IndexFunc(d.list, func(r *corruptRange) bool {
 		if r.topic != t.ID || r.partition != partition {
 			return false

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -41,7 +41,7 @@ type fixture struct {
 	alone    bool         // the group has no other replicas
 
 	stop   func()
-	store  *placement.Group
+	store  *store.Group
 	host   *Host
 	leader *Leader
 	router *rpc.Router
@@ -120,9 +120,9 @@ func (f *fixture) start(revision uint64) {
 	must(t, f.fs.MkdirAll("/data"))
 	log, err := wal.Open(f.fs, "/data/wal", wal.Options{FileSize: 16 << 20})
 	must(t, err)
-	f.store, err = placement.Open(placement.Config{
+	f.store, err = store.Open(store.Config{
 		ID: 1, FS: f.fs, Dir: "/data/group", WAL: log.Group(1), KV: f.kv, Shards: 2, Logger: zerolog.Nop(), Discards: f.discards,
-		Raft: placement.Raft{NodeID: "leader", Bootstrap: []raftgroup.Server{{ID: "leader", Address: "leader"}}},
+		Raft: store.Raft{NodeID: "leader", Bootstrap: []raftgroup.Server{{ID: "leader", Address: "leader"}}},
 	})
 	must(t, err)
 	must(t, f.store.WaitReady(soon(t)))
@@ -140,8 +140,8 @@ func (f *fixture) start(revision uint64) {
 	})
 	f.mu.Unlock()
 	alone := f.alone
-	f.host.hasPeers = func(*placement.Group) bool { return !alone }
-	f.host.hasLease = func(*placement.Group) bool { return !f.lapsed.Load() }
+	f.host.hasPeers = func(*store.Group) bool { return !alone }
+	f.host.hasLease = func(*store.Group) bool { return !f.lapsed.Load() }
 	f.host.OnIdle(f.deleteIdle)
 	f.router = rpc.NewRouter("leader", peer{})
 	f.groups = datagroup.New(datagroup.Config{Router: f.router})

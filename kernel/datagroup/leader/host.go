@@ -17,7 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -50,7 +50,7 @@ type Host struct {
 
 	deletionLog zerolog.Logger // rate-limited
 
-	hasPeers, hasLease func(*placement.Group) bool // tests replace them
+	hasPeers, hasLease func(*store.Group) bool // tests replace them
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
 	revision atomic.Uint64
@@ -59,8 +59,8 @@ type Host struct {
 	router        *rpc.Router
 	groups        *datagroup.Client
 	onLead        []func(*Leader)
-	onKV          []func(group uint32, index uint64, kvs []placement.KV)
-	onDeadLetters func(*placement.DeadLetterBatch)
+	onKV          []func(group uint32, index uint64, kvs []store.KV)
+	onDeadLetters func(*store.DeadLetterBatch)
 	onPut         []func(kernel.Location, []datagroup.KV) error
 	onIdle        func(ctx context.Context, addr kernel.GroupAddress, created uint64, why Reason) error
 
@@ -79,7 +79,7 @@ func NewHost(cfg Config) *Host {
 		cfg.RejoinWait = 10 * time.Second
 	}
 	h := &Host{
-		cfg: cfg, hasPeers: hasPeers, hasLease: (*placement.Group).HasLease,
+		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Group).HasLease,
 		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -93,13 +93,13 @@ func NewHost(cfg Config) *Host {
 // all writes of earlier terms. fn must return quickly.
 func (h *Host) OnLead(fn func(*Leader)) { h.onLead = append(h.onLead, fn) }
 
-// OnKV adds a hook for the key-value writes that any replica applies; see placement.Config.Watch.
-func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []placement.KV)) {
+// OnKV adds a hook for the key-value writes that any replica applies; see store.Config.Watch.
+func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []store.KV)) {
 	h.onKV = append(h.onKV, fn)
 }
 
-// OnDeadLetters sets the publisher of dead letters; see placement.Config.OnDeadLetters.
-func (h *Host) OnDeadLetters(fn func(*placement.DeadLetterBatch)) { h.onDeadLetters = fn }
+// OnDeadLetters sets the publisher of dead letters; see store.Config.OnDeadLetters.
+func (h *Host) OnDeadLetters(fn func(*store.DeadLetterBatch)) { h.onDeadLetters = fn }
 
 // OnPut adds a check of the Puts of an append. Its error rejects the append. fn must not block.
 func (h *Host) OnPut(fn func(kernel.Location, []datagroup.KV) error) { h.onPut = append(h.onPut, fn) }
@@ -127,26 +127,26 @@ func (h *Host) Close() {
 
 // Lead ends the leader of a data group, and starts one unless term is 0. It does not block. This
 // and the next three methods, and Yield, are callbacks of the node's replicas.
-func (h *Host) Lead(group uint32, store *placement.Group, term uint64) {
+func (h *Host) Lead(group uint32, store *store.Group, term uint64) {
 	h.lead(kernel.Location{Group: group}, store, term)
 }
 
 // Written calls the OnKV hooks.
-func (h *Host) Written(group uint32, index uint64, kvs []placement.KV) {
+func (h *Host) Written(group uint32, index uint64, kvs []store.KV) {
 	for _, fn := range h.onKV {
 		fn(group, index, kvs)
 	}
 }
 
 // Scrubbed records a corrupt range that the integrity check found.
-func (h *Host) Scrubbed(_ uint32, topic kernel.TopicID, partition int32, bad placement.CorruptRange) {
+func (h *Host) Scrubbed(_ uint32, topic kernel.TopicID, partition int32, bad store.CorruptRange) {
 	if t, ok := h.cfg.View.State().TopicByID(topic); ok {
 		h.corrupt.record(&h.cfg.Logger, t, partition, bad, true)
 	}
 }
 
 // DeadLetters calls the OnDeadLetters hook.
-func (h *Host) DeadLetters(_ uint32, b *placement.DeadLetterBatch) {
+func (h *Host) DeadLetters(_ uint32, b *store.DeadLetterBatch) {
 	if h.ctx.Err() == nil && h.onDeadLetters != nil {
 		h.onDeadLetters(b)
 		return
@@ -158,22 +158,22 @@ func (h *Host) DeadLetters(_ uint32, b *placement.DeadLetterBatch) {
 
 // OpenProcess opens an empty in-memory group for a process ID, and serves it until ctx ends.
 // It sets cfg.OnDeadLetters, and reports a failure to cfg.OnFailure.
-func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg placement.Config) {
+func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg store.Config) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ctx.Err() != nil {
 		return
 	}
 	h.workers.Go(func() {
-		cfg.OnDeadLetters = func(b *placement.DeadLetterBatch) { h.DeadLetters(0, b) }
-		store, err := placement.OpenVolatile(cfg)
+		cfg.OnDeadLetters = func(b *store.DeadLetterBatch) { h.DeadLetters(0, b) }
+		replica, err := store.OpenVolatile(cfg)
 		if err != nil {
 			cfg.OnFailure(err)
 			return
 		}
-		defer store.Close()
+		defer replica.Close()
 		loc := kernel.Location{Process: id}
-		h.lead(loc, store, placement.VolatileTerm)
+		h.lead(loc, replica, store.VolatileTerm)
 		select {
 		case <-ctx.Done():
 		case <-h.ctx.Done():
@@ -182,7 +182,7 @@ func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg placeme
 	})
 }
 
-func (h *Host) lead(loc kernel.Location, store *placement.Group, term uint64) {
+func (h *Host) lead(loc kernel.Location, store *store.Group, term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if l := h.leaders[loc]; l != nil {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -35,9 +35,9 @@ const (
 
 // Flags of a share group in the store.
 const (
-	markConsumed placement.Mark = 1 << iota // an auto-delete queue has had a consumer
-	markDeleted                             // closed for Deleted
-	markUnused                              // closed for Unused
+	markConsumed store.Mark = 1 << iota // an auto-delete queue has had a consumer
+	markDeleted                         // closed for Deleted
+	markUnused                          // closed for Unused
 )
 
 const (
@@ -52,7 +52,7 @@ const (
 
 // idleState decides when a share group is deleted. Leader.mu guards it.
 type idleState struct {
-	marks    placement.Mark
+	marks    store.Mark
 	closing  chan struct{} // set while a deletion is being decided or done; closed afterwards
 	joining  int           // joins in progress
 	joined   bool          // it has had a member or lost a holder in this term
@@ -239,7 +239,7 @@ func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
 
 // mark sets a flag in the store with set, unless it is set already. It waits for as long as the
 // term lasts, because the leader must know the outcome.
-func (l *Leader) mark(g *shareGroup, flag placement.Mark, set func(context.Context, placement.GroupID, placement.Mark) error) error {
+func (l *Leader) mark(g *shareGroup, flag store.Mark, set func(context.Context, store.GroupID, store.Mark) error) error {
 	l.mu.Lock()
 	marked := g.marks&flag != 0
 	l.mu.Unlock()
@@ -290,7 +290,7 @@ func (l *Leader) closeIf(ctx context.Context, g *shareGroup, ifUnused, ifEmpty b
 
 // flushDeadLetters waits for the pending dead letters of a share group that is about to be
 // deleted, while the declaration that authorizes them still exists.
-func (l *Leader) flushDeadLetters(id placement.GroupID, addr kernel.GroupAddress) {
+func (l *Leader) flushDeadLetters(id store.GroupID, addr kernel.GroupAddress) {
 	if limits, _ := l.store.Limits(id); !limits.DeadLetter {
 		return
 	}

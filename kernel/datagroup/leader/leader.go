@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -21,7 +21,7 @@ const electionWait = 2 * time.Second
 type Leader struct {
 	host     *Host
 	location kernel.Location
-	store    *placement.Group
+	store    *store.Group
 	term     uint64
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -37,13 +37,13 @@ type Leader struct {
 
 	mu sync.Mutex
 	reconciler
-	groups map[placement.GroupID]*shareGroup
+	groups map[store.GroupID]*shareGroup
 }
 
-func newLeader(h *Host, loc kernel.Location, store *placement.Group, term uint64) *Leader {
+func newLeader(h *Host, loc kernel.Location, replica *store.Group, term uint64) *Leader {
 	l := &Leader{
-		host: h, location: loc, store: store, term: term,
-		deletions: make(chan struct{}, maxDeletions), groups: make(map[placement.GroupID]*shareGroup),
+		host: h, location: loc, store: replica, term: term,
+		deletions: make(chan struct{}, maxDeletions), groups: make(map[store.GroupID]*shareGroup),
 	}
 	l.ctx, l.cancel = context.WithCancel(h.ctx)
 	l.reconciler.init()
@@ -84,7 +84,7 @@ func (l *Leader) run() {
 
 // leads reports whether this node leads a group. After a leadership transfer it returns false
 // a moment before the term's context ends.
-func leads(store *placement.Group) bool {
+func leads(store *store.Group) bool {
 	raft := store.Raft()
 	if raft == nil {
 		return true
@@ -94,7 +94,7 @@ func leads(store *placement.Group) bool {
 }
 
 // hasPeers reports whether another node can lead a group.
-func hasPeers(store *placement.Group) bool {
+func hasPeers(store *store.Group) bool {
 	raft := store.Raft()
 	return raft != nil && !raft.Alone()
 }
@@ -110,10 +110,10 @@ func (l *Leader) Term() uint64 { return l.term }
 
 // Store returns the replica. Only the leader may create, configure or drop its topics and share
 // groups.
-func (l *Leader) Store() *placement.Group { return l.store }
+func (l *Leader) Store() *store.Group { return l.store }
 
 // Put durably writes key-value state, all entries or none, unless the term has ended.
-func (l *Leader) Put(ctx context.Context, kvs []placement.KV) error {
+func (l *Leader) Put(ctx context.Context, kvs []store.KV) error {
 	wait, err := l.store.BeginPut(l.term, kvs)
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (l *Leader) Put(ctx context.Context, kvs []placement.KV) error {
 
 // Partition opens a partition of a topic in the node's view. It waits until the store has it.
 // Errors: CodeNotFound, CodeUnavailable.
-func (l *Leader) Partition(topic kernel.TopicID, index int32) (*placement.Partition, error) {
+func (l *Leader) Partition(topic kernel.TopicID, index int32) (*store.Partition, error) {
 	if err := l.Sync(l.ctx, topic, l.host.cfg.View.Revision()); err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func (l *Leader) Partition(topic kernel.TopicID, index int32) (*placement.Partit
 
 // ShareGroup returns the store's ID of a share group in the node's view. It waits until the store
 // has it. Errors: CodeNotFound, CodeUnavailable.
-func (l *Leader) ShareGroup(topic kernel.TopicID, name string) (placement.GroupID, error) {
+func (l *Leader) ShareGroup(topic kernel.TopicID, name string) (store.GroupID, error) {
 	info, err := l.find(l.ctx, topic, name, l.host.cfg.View.Revision())
 	return info.ID, err
 }

@@ -6,12 +6,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 // partitionLog is a partition that the leader reads for a client.
 type partitionLog struct {
-	*placement.Partition
+	*store.Partition
 	host  *Host
 	topic *kernel.Topic
 }
@@ -75,7 +75,7 @@ func (p *partitionLog) resolve(point datagroup.LogPoint, time int64) (offset, ti
 }
 
 // newest finds the first record with the highest timestamp by binary search over time.
-func newest(p *placement.Partition) (offset, timestamp int64, err error) {
+func newest(p *store.Partition) (offset, timestamp int64, err error) {
 	offset, timestamp, err = p.TimeOffset(0)
 	if err != nil || timestamp < 0 {
 		return -1, -1, err
@@ -96,7 +96,7 @@ func newest(p *placement.Partition) (offset, timestamp int64, err error) {
 
 // ReadReplica is datagroup.ReadReplicas on this node's replicas. Committed data is immutable, so
 // a follower may serve it.
-func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group uint32) (*placement.Group, bool)) bool {
+func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group uint32) (*store.Group, bool)) bool {
 	return datagroup.ReadReplicas(ctx, r, func(loc kernel.Location) datagroup.LogSource {
 		if store, ok := replica(loc.Group); ok {
 			return replicaSource{store}
@@ -105,7 +105,7 @@ func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group u
 	})
 }
 
-type replicaSource struct{ store *placement.Group }
+type replicaSource struct{ store *store.Group }
 
 // OpenLog implements datagroup.LogSource.
 func (s replicaSource) OpenLog(_ context.Context, id datagroup.Partition, _ uint64) (datagroup.Log, int32, error) {
@@ -118,7 +118,7 @@ func (s replicaSource) OpenLog(_ context.Context, id datagroup.Partition, _ uint
 
 // replicaLog is a partition of a replica. It does not skip corrupt ranges, because the leader may
 // have them.
-type replicaLog struct{ *placement.Partition }
+type replicaLog struct{ *store.Partition }
 
 // SkipCorrupt implements datagroup.Log.
 func (replicaLog) SkipCorrupt(offset int64) int64 { return offset }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -15,7 +15,7 @@ var errFenced = &kernel.Error{Code: kernel.CodeFenced, Detail: "a newer connecti
 
 // member is a consumer that competes for the records of a share group.
 type member struct {
-	*placement.Consumer
+	*store.Consumer
 	l       *Leader
 	g       *shareGroup
 	req     datagroup.JoinRequest

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -49,10 +49,10 @@ type comparison struct {
 	done   chan struct{}
 	err    error // set before done is closed
 
-	batch   *placement.Batch
+	batch   *store.Batch
 	needs   uint64 // highest revision of the stored state that the batch replaces
 	current bool   // the view has every command that an earlier leader saw and that still exists
-	dropped []placement.GroupID
+	dropped []store.GroupID
 	changed []string // share groups whose deletion may have to be scheduled
 }
 
@@ -329,9 +329,9 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 
 // missingPartitions removes the stored partitions from indexes. Counting them is not enough: after
 // a recovery has rolled the catalog back, a spread topic may grow into other groups than before.
-func missingPartitions(indexes []int32, stored placement.TopicInfo) []int32 {
+func missingPartitions(indexes []int32, stored store.TopicInfo) []int32 {
 	return slices.DeleteFunc(indexes, func(index int32) bool {
-		_, ok := slices.BinarySearchFunc(stored.Partitions, index, func(p placement.PartitionInfo, index int32) int { return cmp.Compare(p.Index, index) })
+		_, ok := slices.BinarySearchFunc(stored.Partitions, index, func(p store.PartitionInfo, index int32) int { return cmp.Compare(p.Index, index) })
 		return ok
 	})
 }
@@ -350,7 +350,7 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 	limits := l.host.cfg.View.Limits(topic, spec)
 	switch {
 	case !exists:
-		c.batch.CreateGroup(placement.GroupSpec{
+		c.batch.CreateGroup(store.GroupSpec{
 			Address: spec.Address, Topic: topic.ID, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start, Limits: limits,
 		}, spec.Created)
 	case info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits):

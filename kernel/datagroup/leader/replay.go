@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -55,7 +55,7 @@ type replayReader struct {
 
 type replayPartition struct {
 	*partitionLog
-	cursor placement.Cursor
+	cursor store.Cursor
 }
 
 // startReplay starts a reader for a consumer.
@@ -180,15 +180,15 @@ func (*replayReader) Reacquire(records []kernel.RecordID) []bool { return make([
 func (*replayReader) Read(kernel.RecordID, func(*kernel.View)) (bool, error) { return false, nil }
 
 // progress returns the next offset that the reader delivers in each partition.
-func (r *replayReader) progress() []placement.Progress {
+func (r *replayReader) progress() []store.Progress {
 	r.busy.Lock()
 	defer r.busy.Unlock()
-	list := make([]placement.Progress, len(r.parts))
+	list := make([]store.Progress, len(r.parts))
 	for i := range r.parts {
 		p := &r.parts[i]
 		start, end := p.Bounds()
 		next := min(max(p.cursor.Offset(), start), end)
-		list[i] = placement.Progress{Partition: p.Index(), Start: start, End: end, Floor: next, Unsettled: end - next}
+		list[i] = store.Progress{Partition: p.Index(), Start: start, End: end, Floor: next, Unsettled: end - next}
 	}
 	return list
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
 // service implements datagrouppb.GroupServer, which documents its methods.
@@ -123,7 +123,7 @@ func (s service) Purge(ctx context.Context, req *datagrouppb.PurgeRequest) (*dat
 		return nil, err
 	}
 	topic, _ := s.l.store.Topic(g.topic)
-	below := make(map[placement.PartitionID]int64)
+	below := make(map[store.PartitionID]int64)
 	for _, p := range topic.Partitions {
 		below[p.ID] = req.Below[p.Index]
 	}

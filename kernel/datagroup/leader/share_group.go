@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -16,7 +16,7 @@ import (
 // shareGroup is the leader's state for a share group in its store. It exists only for those that
 // were used in this term or may become idle.
 type shareGroup struct {
-	id      placement.GroupID
+	id      store.GroupID
 	topic   kernel.TopicID
 	addr    kernel.GroupAddress
 	created uint64
@@ -42,9 +42,9 @@ func noQueue(addr kernel.GroupAddress) error {
 }
 
 // find returns the stored form of a share group that existed at a catalog revision.
-func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (placement.GroupInfo, error) {
+func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (store.GroupInfo, error) {
 	if err := l.Sync(ctx, topic, revision); err != nil {
-		return placement.GroupInfo{}, err
+		return store.GroupInfo{}, err
 	}
 	info, ok := l.store.GroupByName(topic, name)
 	if !ok {
@@ -186,7 +186,7 @@ func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
 
 // ReplayStats returns the statistics of a stream's consumers in this term, which the store does
 // not count.
-func (l *Leader) ReplayStats(id placement.GroupID) (consumers int, delivered, settled uint64) {
+func (l *Leader) ReplayStats(id store.GroupID) (consumers int, delivered, settled uint64) {
 	l.mu.Lock()
 	g := l.groups[id]
 	l.mu.Unlock()
@@ -207,12 +207,12 @@ type ConsumerInfo struct {
 	Timeout    time.Duration // its own or its share group's; 0 if there is none
 	// Replay is the position of a stream or replay consumer, which does not share the group's. It
 	// is nil for other consumers.
-	Replay []placement.Progress
+	Replay []store.Progress
 }
 
 // Consumers lists the consumers of a share group in no particular order. It waits for the store's
 // shard once for each.
-func (l *Leader) Consumers(id placement.GroupID) (list []ConsumerInfo) {
+func (l *Leader) Consumers(id store.GroupID) (list []ConsumerInfo) {
 	var members []*member
 	var readers []*replayReader
 	l.mu.Lock()
@@ -251,7 +251,7 @@ const (
 
 // awaitAcks waits briefly until consumers hold no records.
 func (l *Leader) awaitAcks(ctx context.Context) {
-	var ids []placement.GroupID
+	var ids []store.GroupID
 	l.mu.Lock()
 	for id, g := range l.groups {
 		if len(g.members) > 0 {

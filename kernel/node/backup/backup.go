@@ -21,8 +21,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -73,7 +73,7 @@ type Source struct {
 	Catalog  *metasvc.Catalog
 	// Replica returns the local replica of a data group. If there is none, Fetch opens the
 	// stream that Send writes on another node.
-	Replica func(group uint32) (*placement.Group, bool)
+	Replica func(group uint32) (*store.Group, bool)
 	Fetch   func(ctx context.Context, group uint32) (io.ReadCloser, error)
 	// Barrier returns a log index of a group that covers everything confirmed so far.
 	Barrier func(ctx context.Context, group uint32) (uint64, error)
@@ -282,10 +282,10 @@ func (b *job) target(name string) (string, error) {
 }
 
 // file links or copies a file of a local replica to the group's directory dir.
-func (b *job) file(data *placement.Backup, from placement.BackupFile, dir string) error {
+func (b *job) file(data *store.Backup, from store.BackupFile, dir string) error {
 	f := backupFile{Name: path.Join(dir, from.Name)}
 	switch err := data.Check(from, b.pace); {
-	case errors.Is(err, placement.ErrCorruptSegment):
+	case errors.Is(err, store.ErrCorruptSegment):
 		b.manifest.Corrupt = append(b.manifest.Corrupt, path.Base(from.Name))
 	case err != nil:
 		return err

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/backup/backuppb"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -32,12 +32,12 @@ type replica interface {
 
 // localReplica is a replica on this node.
 type localReplica struct {
-	data *placement.Backup
+	data *store.Backup
 	head *backuppb.Header
 }
 
 // openLocal waits until a replica has a checkpoint that covers index, and protects it.
-func openLocal(ctx context.Context, fsys vfs.FS, store *placement.Group, index uint64) (*localReplica, error) {
+func openLocal(ctx context.Context, fsys vfs.FS, store *store.Group, index uint64) (*localReplica, error) {
 	data, err := store.Backup(ctx, index)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (r *localReplica) copyFiles(b *job, dir string) error {
 }
 
 // Send writes the backup stream of a data group that this node leads; see backuppb.
-func Send(ctx context.Context, fsys vfs.FS, store *placement.Group, w io.Writer) error {
+func Send(ctx context.Context, fsys vfs.FS, store *store.Group, w io.Writer) error {
 	wait, cancel := context.WithTimeout(ctx, backupBarrier)
 	defer cancel()
 	index, err := store.Checkpoint(wait)
@@ -119,9 +119,9 @@ func (p partWriter) Write(b []byte) (int, error) {
 	return len(b), p.send(&backuppb.Part{Part: &backuppb.Part_Data{Data: b}})
 }
 
-func (p partWriter) file(ctx context.Context, fsys vfs.FS, data *placement.Backup, f placement.BackupFile) error {
+func (p partWriter) file(ctx context.Context, fsys vfs.FS, data *store.Backup, f store.BackupFile) error {
 	err := data.Check(f, func(int) error { return ctx.Err() })
-	corrupt := errors.Is(err, placement.ErrCorruptSegment)
+	corrupt := errors.Is(err, store.ErrCorruptSegment)
 	if err != nil && !corrupt {
 		return err
 	}

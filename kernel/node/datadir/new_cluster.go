@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
@@ -158,7 +158,7 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
 	for _, id := range ready {
 		home := path.Join(dir, GroupDir(id))
-		in, err := placement.Inspect(fsys, home, path.Join(home, "segments"))
+		in, err := store.Inspect(fsys, home, path.Join(home, "segments"))
 		if err != nil {
 			return nil, err
 		}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
@@ -169,9 +169,9 @@ func (r *recovery) run() error {
 	if err != nil {
 		return err
 	}
-	base, found := map[uint32]uint64{metasvc.CatalogGroup: meta.index}, map[uint32]*placement.Inspection{}
+	base, found := map[uint32]uint64{metasvc.CatalogGroup: meta.index}, map[uint32]*store.Inspection{}
 	for _, id := range r.groups {
-		in, err := placement.Inspect(r.fs, path.Join(r.work, GroupDir(id)), path.Join(r.dir, GroupDir(id), "segments"))
+		in, err := store.Inspect(r.fs, path.Join(r.work, GroupDir(id)), path.Join(r.dir, GroupDir(id), "segments"))
 		if err != nil {
 			return err
 		}
@@ -348,7 +348,7 @@ func (r *recovery) takeOut(dir string) error {
 }
 
 // segments reports the records lost in corrupt segments and moves unusable files aside.
-func (r *recovery) segments(id uint32, bad []placement.BadSegment, names *catalog.State) error {
+func (r *recovery) segments(id uint32, bad []store.BadSegment, names *catalog.State) error {
 	for _, s := range bad {
 		r.found(s.File, s.Err.Error(), lostIn(s, names))
 		if s.Gone && r.work == r.dir && !errors.Is(s.Err, fs.ErrNotExist) {
@@ -362,7 +362,7 @@ func (r *recovery) segments(id uint32, bad []placement.BadSegment, names *catalo
 }
 
 // lostIn describes the records lost with a segment.
-func lostIn(s placement.BadSegment, names *catalog.State) string {
+func lostIn(s store.BadSegment, names *catalog.State) string {
 	var lost []string
 	for _, l := range s.Lost {
 		name := l.Topic.String()

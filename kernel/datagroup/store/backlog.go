@@ -1,0 +1,123 @@
+package store
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Backlog describes the unsettled records of a share group or of a range of a partition.
+type Backlog struct {
+	// Bytes is their stored size, including keys, headers and batch framing. It is an
+	// estimate if records were settled out of order.
+	Bytes int64
+	// Oldest is the timestamp of the first of them in Unix milliseconds. It is 0 if there
+	// is none or it cannot be read.
+	Oldest int64
+}
+
+// Backlog measures a share group's backlog. It does not wait for the shard, but may read
+// one record per partition from disk.
+func (g *Group) Backlog(id GroupID) (b Backlog) {
+	sh := g.shareGroup(id)
+	ready, held, _, _, _ := g.Stats(id)
+	if sh == nil || ready+held == 0 {
+		return b
+	}
+	windows := sh.stat.windows.Load()
+	if windows == nil {
+		return b
+	}
+	var span int64 // records from the ack floors on, settled or not
+	for _, w := range *windows {
+		floor, end := max(w.stat.floor.Load(), w.part.Log.Start()), w.part.Log.End()
+		if floor >= end {
+			continue
+		}
+		span += end - floor
+		b.Bytes += w.part.Log.BytesFrom(floor)
+		if at := w.timestampAt(floor); at > 0 && (b.Oldest == 0 || at < b.Oldest) {
+			b.Oldest = at
+		}
+	}
+	if unsettled := ready + held; unsettled < span {
+		b.Bytes = int64(float64(b.Bytes) * float64(unsettled) / float64(span))
+	}
+	return b
+}
+
+// Backlog measures the records from offset on.
+func (p *Partition) Backlog(offset int64) Backlog {
+	return Backlog{Bytes: p.p.Log.BytesFrom(offset), Oldest: p.p.timestampAt(offset)}
+}
+
+// timestampAt returns the timestamp of the first record at or after offset, or 0.
+func (p *partition) timestampAt(offset int64) int64 {
+	c := p.Log.Cursor()
+	defer c.Release()
+	c.SeekTo(offset)
+	v, err := c.Next()
+	if err != nil || v == nil {
+		return 0
+	}
+	return max(v.Timestamp, 0)
+}
+
+// windowStat holds a window's statistics for other goroutines.
+type windowStat struct {
+	floor  atomic.Int64
+	oldest atomic.Pointer[stampedOffset] // so that a stalled queue is read only once
+}
+
+type stampedOffset struct{ offset, timestamp int64 }
+
+func (w *window) timestampAt(offset int64) int64 {
+	if known := w.stat.oldest.Load(); known != nil && known.offset == offset {
+		return known.timestamp
+	}
+	at := w.part.timestampAt(offset)
+	if at > 0 {
+		w.stat.oldest.Store(&stampedOffset{offset, at})
+	}
+	return at
+}
+
+// Activity holds cumulative delivery statistics of a share group.
+type Activity struct {
+	Redelivered uint64
+	// Saturated is the time during which records were ready and no consumer had credit.
+	Saturated time.Duration
+}
+
+// Activity returns a share group's statistics since the process started. It is cheap.
+func (g *Group) Activity(id GroupID) Activity {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return Activity{}
+	}
+	return Activity{Redelivered: sh.stat.redelivered.Load(), Saturated: sh.stat.saturated.elapsed()}
+}
+
+// stopwatch sums the time during which a condition holds. One goroutine calls set, and
+// any may call elapsed.
+type stopwatch struct {
+	total atomic.Int64 // nanoseconds of the finished periods
+	since atomic.Int64 // start of the current period in Unix nanoseconds; 0 if stopped
+}
+
+func (s *stopwatch) set(running bool) {
+	switch since := s.since.Load(); {
+	case running && since == 0:
+		s.since.Store(time.Now().UnixNano())
+	case !running && since != 0:
+		s.since.Store(0)
+		s.total.Add(max(time.Now().UnixNano()-since, 0))
+	}
+}
+
+func (s *stopwatch) elapsed() time.Duration {
+	total := s.total.Load()
+	if since := s.since.Load(); since != 0 {
+		total += max(time.Now().UnixNano()-since, 0)
+	}
+	return time.Duration(total)
+}

@@ -1,0 +1,150 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// backupPoll is the interval for checking whether the replica has caught up.
+const backupPoll = 20 * time.Millisecond
+
+// Backup is a replica's newest checkpoint, its files and the log after it. The files are
+// kept until Close. It is not safe for concurrent use.
+type Backup struct {
+	Checkpoint checkpoint.Meta
+	// First and Last are the log entries to copy, because the KV state may be that far
+	// ahead of the checkpoint. Last is First-1 if there are none.
+	First, Last uint64
+	Files       []BackupFile
+	// Missing names the segment files that a single node has already lost.
+	Missing []string
+
+	group *Group
+	hold  *snapshot.Hold
+}
+
+// BackupFile is a file of a backup. Its content never changes.
+type BackupFile struct {
+	Name string // below the folder of the group
+	Path string
+
+	segment uint64 // number, 0: none
+}
+
+// Checkpoint requests an immediate flush and returns a log index that covers it and
+// everything confirmed before. It returns CodeUnavailable on a follower.
+func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
+	if _, err := g.do(ctx, fsm.FlushCommand()); err != nil {
+		return 0, err
+	}
+	return g.Raft().DispatchedIndex(), nil
+}
+
+// Backup waits until the replica has applied and checkpointed the log up to index, and
+// protects the newest checkpoint. Errors: CodeUnavailable (segments missing),
+// CodePressure (no disk space).
+func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
+	if g.snapshots == nil {
+		return nil, kernel.Errorf(kernel.CodeNotAllowed, "", "", "a volatile group has nothing to back up")
+	}
+	tick := time.NewTicker(backupPoll)
+	defer tick.Stop()
+	for g.Raft().AppliedIndex() < index {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	if err := g.awaitFlush(ctx); err != nil {
+		return nil, err
+	}
+	h, err := g.snapshots.Hold()
+	if err != nil {
+		return nil, err
+	}
+	meta := h.Checkpoint
+	b := &Backup{Checkpoint: meta, group: g, hold: h,
+		First: meta.Index + 1, Last: max(index, meta.Index, g.Raft().CommitIndex())}
+	if err := b.list(); err != nil {
+		b.Close()
+		return nil, err
+	}
+	return b, nil
+}
+
+// list names the files.
+func (b *Backup) list() error {
+	dir, records := b.group.cfg.Dir, b.group.fsm.Log()
+	add := func(segment uint64, name ...string) {
+		rel := path.Join(name...)
+		b.Files = append(b.Files, BackupFile{Name: rel, Path: path.Join(dir, rel), segment: segment})
+	}
+	meta, r, err := b.group.snapshots.Store.Read(b.Checkpoint.ID())
+	if err != nil {
+		return fmt.Errorf("store: backup: %w", err)
+	}
+	keys, sv, err := snapshot.Attached(b.group.keyed, meta, r)
+	if err = errors.Join(err, r.Close()); err != nil {
+		return fmt.Errorf("store: backup: checkpoint %s: %w", meta.ID(), err)
+	}
+	add(0, "checkpoints", b.Checkpoint.ID()+".ckpt")
+	for _, name := range keys {
+		add(0, "keys", path.Base(name))
+	}
+	missing := records.Missing()
+	for _, s := range sv.Manifest.Segments {
+		if !slices.ContainsFunc(missing, func(m log.MissingSegment) bool { return m.ID == s.ID }) {
+			add(s.ID, "segments", log.SegmentName(s.ID))
+			continue
+		}
+		if !b.group.alone() {
+			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
+		}
+		b.Missing = append(b.Missing, log.SegmentName(s.ID))
+	}
+	return nil
+}
+
+// Entries calls fn for the entries First to Last. Call it before copying files, because
+// the log cannot be truncated until it returns.
+func (b *Backup) Entries(fn func(*raft.Log) error) error {
+	err := b.group.Raft().Entries(b.First, b.Last, fn)
+	b.hold.ReleaseLog()
+	return err
+}
+
+// Check verifies a segment file; other files are verified when read. pace is called
+// every few hundred KiB and can abort the check. Corruption gives ErrCorruptSegment on a
+// single node, and CodeUnavailable in a cluster, which repairs it.
+func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
+	if f.segment == 0 {
+		return nil
+	}
+	err := b.group.fsm.Log().CheckPaced(f.segment, pace)
+	switch {
+	case err == nil || !errors.Is(err, log.ErrCorrupt):
+		return err
+	case b.group.fetcher.RepairSegment(f.segment, err):
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
+	}
+	return fmt.Errorf("%w: %w", ErrCorruptSegment, err)
+}
+
+// ErrCorruptSegment reports a segment that failed [Backup.Check].
+var ErrCorruptSegment = errors.New("store: corrupt segment")
+
+// Close releases the files.
+func (b *Backup) Close() { b.hold.Release() }

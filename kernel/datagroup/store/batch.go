@@ -1,0 +1,144 @@
+package store
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+)
+
+// Batch proposes changes to topics and share groups without waiting for each, so that they
+// share commits. They apply in order but not atomically, and all may be repeated. A revision is
+// that of the catalog from which a change was derived. A Batch is not safe for concurrent use.
+type Batch struct {
+	g        *Group
+	term     uint64
+	commands []batchCommand
+	limited  []kernel.TopicID // topics whose limits change
+	err      error
+}
+
+type batchCommand struct {
+	body   []byte
+	topics []kernel.TopicID // see changes
+	result <-chan fsm.CommandResult
+}
+
+// NewBatch returns an empty batch that fails unless this node leads in term.
+func (g *Group) NewBatch(term uint64) *Batch { return &Batch{g: g, term: term} }
+
+func (b *Batch) add(body []byte, topics ...kernel.TopicID) {
+	b.commands = append(b.commands, batchCommand{body: body, topics: topics})
+}
+
+// CreatePartitions creates those of the given partitions that do not exist yet. The topics of
+// MQTT subscriptions are ordered.
+func (b *Batch) CreatePartitions(topic *kernel.Topic, indexes []int32, r kernel.Retention, revision uint64) {
+	specs := make([]PartitionSpec, len(indexes))
+	for i := range specs {
+		specs[i] = PartitionSpec{Index: indexes[i], Retention: r, Ordered: topic.Kind == kernel.Filter || topic.Kind == kernel.Linked}
+	}
+	b.add(fsm.CreatePartitionsCommand(topic.ID, specs, revision))
+}
+
+// SetRetention replaces the retention of a topic, unless a higher revision was applied.
+func (b *Batch) SetRetention(topic kernel.TopicID, r kernel.Retention, revision uint64) {
+	b.add(fsm.SetRetentionCommand(topic, r, revision), topic)
+}
+
+// DropTopic removes a topic with its share groups. Consumers get Ended and readers
+// CodeDropped. Later appends to it are confirmed and discarded.
+func (b *Batch) DropTopic(topic kernel.TopicID, revision uint64) {
+	b.add(fsm.DropTopicCommand(topic, revision))
+}
+
+// CreateGroup creates a share group, unless its topic has one of that name. It may read the
+// log to resolve the start position.
+func (b *Batch) CreateGroup(spec GroupSpec, revision uint64) {
+	body, err := b.g.createCommand(spec, revision)
+	if err != nil {
+		b.err = err
+		return
+	}
+	if b.add(body, changedTopics(&spec)...); spec.Limits != nil {
+		b.limited = append(b.limited, spec.Topic)
+	}
+}
+
+// Configure sets whether a share group is an owner, and its limits unless a higher revision
+// was applied. Excess records are dropped immediately; a new TTL applies only to later records.
+func (b *Batch) Configure(info GroupInfo, owner bool, l kernel.Limits, revision uint64) {
+	if err := checkLimits(&l); err != nil {
+		b.err = err
+		return
+	}
+	if owner != info.Spec.Owner {
+		b.add(fsm.SetOwnerCommand(info.ID, owner), info.Spec.Topic)
+	}
+	b.add(fsm.SetLimitsCommand(info.ID, &l, revision))
+	b.limited = append(b.limited, info.Spec.Topic)
+}
+
+// DropGroup removes a share group. Its consumers get Ended.
+func (b *Batch) DropGroup(id GroupID, revision uint64) { b.add(fsm.DropGroupCommand(id, revision)) }
+
+// Commit proposes the changes. It returns when they are applied and new limits are enforced,
+// with the first error if any change failed.
+func (b *Batch) Commit(ctx context.Context) error {
+	if len(b.commands) == 0 {
+		return b.err
+	}
+	p := b.g.prop
+	p.mu.Lock()
+	if p.stopped || p.term == 0 || p.term != b.term {
+		p.mu.Unlock()
+		return errNotLeading
+	}
+	for i := range b.commands {
+		c := &b.commands[i]
+		c.result = p.request(p.entryFor(len(c.body)), c.body, c.topics...)
+	}
+	p.mu.Unlock()
+	p.SendDue()
+	for _, c := range b.commands {
+		_, err := result(ctx, c.result)
+		b.err = cmp.Or(b.err, err)
+	}
+	var last *shard
+	for _, id := range b.limited {
+		if t := b.g.topic(id); t != nil && t.shard != last {
+			last = t.shard
+			last.call(func() {})
+		}
+	}
+	return b.err
+}
+
+// createCommand encodes a group creation. The leader resolves the start position, so
+// replicas apply plain offsets.
+func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
+	if spec.Limits != nil {
+		if err := checkLimits(spec.Limits); err != nil {
+			return nil, err
+		}
+	}
+	t := g.topic(spec.Topic)
+	switch kind := spec.Start.Kind; {
+	case kind == kernel.AtStart, kind == kernel.AtEnd: // the state machine resolves these exactly
+		spec.FromStart, spec.Start.Kind = kind == kernel.AtStart, 0
+	case t == nil: // the same batch creates the topic, so it is empty
+		spec.Start.Kind = 0
+	}
+	if spec.Start.Kind == 0 {
+		if spec.Limits == nil {
+			return fsm.CreateGroupCommand(spec, revision), nil
+		}
+		return fsm.CreateLimitedCommand(spec, revision), nil
+	}
+	offsets, err := g.positions(t, spec.Start)
+	if err != nil {
+		return nil, err
+	}
+	return fsm.CreateAtCommand(spec, offsets, revision), nil
+}

@@ -1,0 +1,128 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// Checksum is equal on replicas that applied the same entries.
+type Checksum struct {
+	Index      uint64 // applied log index
+	Start, End int64  // offsets of the partition, 0 for the state
+	Records    uint64 // XXH64 of the batches from the one with Start to End, or of the tables and keyed state
+	Windows    uint64 // XXH64 of the durable windows of the share groups
+}
+
+// checksumTries limits rereads of a partition that is trimmed during the checksum.
+const checksumTries = 10
+
+// Checksum reads a partition from begin to end, and returns the checksums of it and
+// of its share groups' windows, all as of one place in the log. Errors as for
+// Partition.Read; CodeUnavailable if the group has stopped.
+func (g *Group) Checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
+	for range checksumTries {
+		if c, err = g.checksum(ctx, id); kernel.CodeOf(err) != kernel.CodeOutOfRange {
+			break
+		}
+	}
+	return c, err
+}
+
+func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
+	part, err := g.Partition(id)
+	if err != nil {
+		return c, err
+	}
+	p, m := part.p, g.fsm
+	windows := make(chan uint64, 1)
+	m.Lock()
+	c.Index, c.Start, c.End = m.Index(), p.Log.Start(), p.Log.End()
+	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.state.shares, p) })
+	m.Unlock()
+	if !asked {
+		return c, errStopped
+	}
+	sum := xxhash.New()
+	var buf []byte
+	for at := c.Start; at < c.End; {
+		if buf, err = part.Read(at, 1<<20, buf[:0]); err != nil {
+			return c, err
+		}
+		for rest := buf; len(rest) > 0 && at < c.End; {
+			batch, more, err := record.Split(rest)
+			if err != nil {
+				return c, kernel.Errorf(kernel.CodeCorrupt, "partition", fmt.Sprint(id), "%v", err)
+			}
+			_, _ = sum.Write(batch) // never fails
+			at, rest = record.LastOffset(batch)+1, more
+		}
+		if len(buf) == 0 {
+			break // a hole up to the end
+		}
+	}
+	c.Records = sum.Sum64()
+	c.Windows, err = receive(ctx, windows)
+	return c, err
+}
+
+// StateChecksum returns the checksums of the tables with the keyed state, and of all
+// windows, as of one place in the log.
+func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
+	m := g.fsm
+	keys := make(chan uint64, 1)
+	sums := make([]chan uint64, len(g.shards))
+	parts := make([][]snapshot.Window, len(g.shards))
+	m.Lock()
+	c.Index = m.Index()
+	tables := m.Snapshot().AppendTo(nil)
+	for i, s := range g.shards {
+		sums[i] = make(chan uint64, 1)
+		s.ask(func() {
+			parts[i] = s.durable()
+			sums[i] <- 0
+		})
+	}
+	g.out.box.post(task{call: func() { keys <- g.keyed.Sum() }})
+	m.Unlock()
+	for _, ch := range sums {
+		if _, err := receive(ctx, ch); err != nil {
+			return c, err
+		}
+	}
+	c.Windows = xxhash.Sum64(snapshot.AppendWindows(nil, parts))
+	keyed, err := receive(ctx, keys)
+	c.Records = xxhash.Sum64(binary.BigEndian.AppendUint64(tables, keyed))
+	return c, err
+}
+
+func receive(ctx context.Context, ch <-chan uint64) (uint64, error) {
+	select {
+	case v := <-ch:
+		return v, nil
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+// windowSum checksums a partition's windows in group order. It runs on their shard.
+func windowSum(shares []*shareGroup, p *partition) uint64 {
+	shares = slices.Clone(shares)
+	slices.SortFunc(shares, func(a, b *shareGroup) int { return cmp.Compare(a.ID, b.ID) })
+	var b []byte
+	for _, sh := range shares {
+		if w := sh.window(p.Index); w != nil {
+			b = binary.BigEndian.AppendUint64(b, uint64(sh.ID))
+			b = w.AppendTo(b)
+		}
+	}
+	return xxhash.Sum64(b)
+}

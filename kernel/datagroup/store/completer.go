@@ -1,0 +1,192 @@
+package store
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// task is a work item of the completer: a resolved proposal or a function to run in
+// order.
+type task struct {
+	proposal *proposal
+	call     func()
+}
+
+// completer finishes resolved proposals in order: it writes KV state, runs publish
+// completions and sends command results. It runs on one goroutine, and implements
+// fsm.Completer.
+type completer struct {
+	box    mailbox[task]
+	write  func([]kvstate.Write) error // keyed writes of entries, in their order
+	landed func([]*proposal)
+	failed func(error)
+	commit prometheus.Observer
+	clock  clock
+	manual bool // callers step it themselves, as in tests
+
+	added []task // from the state machine, until Post; guarded by its lock
+
+	flush  []kernel.Completion // completions called in this step
+	marked map[kernel.Completion]struct{}
+	done   []*proposal
+	writes []kvstate.Write
+}
+
+// maxKeyedWrite is the batch size in bytes for KV writes of several entries. One commit
+// per entry would make replay too slow.
+const maxKeyedWrite = 256 << 10
+
+func newCompleter(c clock, h prometheus.Observer) *completer {
+	return &completer{box: newMailbox[task](), clock: c, commit: h, marked: make(map[kernel.Completion]struct{})}
+}
+
+func (c *completer) post(flights ...*proposal) {
+	for _, f := range flights {
+		c.box.post(task{proposal: f})
+	}
+}
+
+func (c *completer) Add(p fsm.Proposal) { c.added = append(c.added, task{proposal: p.(*proposal)}) }
+
+func (c *completer) AddPuts(index uint64, puts []byte) {
+	c.Add(&proposal{Outcome: fsm.Outcome{Index: index, Puts: [][]byte{puts}}})
+}
+
+func (c *completer) AddCall(fn func()) { c.added = append(c.added, task{call: fn}) }
+
+func (c *completer) Post() {
+	c.box.post(c.added...)
+	clear(c.added)
+	c.added = c.added[:0]
+}
+
+// Run runs fn in order with the proposals and returns its result.
+func (c *completer) Run(fn func() error) error {
+	done := make(chan error, 1)
+	if !c.box.post(task{call: func() { done <- fn() }}) {
+		return errStopped
+	}
+	for c.manual && c.step() {
+	}
+	return <-done
+}
+
+// step processes all queued tasks and reports whether there were any.
+func (c *completer) step() bool {
+	errands := c.box.take()
+	if len(errands) == 0 {
+		c.box.recycle(errands)
+		return false
+	}
+	now := c.clock.mono()
+	for i := 0; i < len(errands); {
+		if call := errands[i].call; call != nil {
+			call()
+			i++
+			continue
+		}
+		n, err := c.writeKeyed(errands[i:])
+		for _, e := range errands[i : i+n] {
+			if err != nil && len(e.proposal.Puts) > 0 {
+				e.proposal.Err = err
+			}
+			c.answer(e.proposal, now)
+			c.done = append(c.done, e.proposal)
+		}
+		i += n
+	}
+	for _, done := range c.flush {
+		done.Flush()
+	}
+	clear(c.flush)
+	c.flush = c.flush[:0]
+	clear(c.marked)
+	c.landed(c.done)
+	clear(c.done)
+	c.done = c.done[:0]
+	c.box.recycle(errands)
+	return true
+}
+
+// writeKeyed applies the KV writes of the first proposals in the list and returns their
+// number.
+func (c *completer) writeKeyed(list []task) (n int, err error) {
+	size := 0
+	for n < len(list) && list[n].call == nil && size < maxKeyedWrite {
+		f := list[n].proposal
+		n++
+		if len(f.Puts) == 0 {
+			continue
+		}
+		for _, put := range f.Puts {
+			size += len(put)
+		}
+		c.writes = append(c.writes, kvstate.Write{Index: f.Index, Puts: f.Puts})
+	}
+	if len(c.writes) == 0 {
+		return n, nil
+	}
+	err = c.write(c.writes)
+	clear(c.writes)
+	c.writes = c.writes[:0]
+	if err == nil {
+		return n, nil
+	}
+	if !errors.Is(err, vfs.ErrNoSpace) { // else the group stops anyway
+		c.failed(err)
+	}
+	return n, kernel.Errorf(kernel.CodeUnknown, "", "", "keyed state: %v", err)
+}
+
+func (c *completer) answer(f *proposal, now int64) {
+	if f.proposedAt != 0 && f.Err == nil {
+		c.commit.Observe(time.Duration(now - f.proposedAt).Seconds())
+	}
+	var last kernel.Completion
+	for i := range f.pend {
+		p := &f.pend[i]
+		p.done.Completed(p.token, f.result(p))
+		if p.done != last {
+			last = p.done
+			c.mark(last)
+		}
+	}
+	for i, ch := range f.commands {
+		if ch == nil {
+			continue // reported through a completion
+		}
+		res := fsm.CommandResult{Err: f.Err}
+		if f.Err == nil {
+			res = f.Answers[i]
+		}
+		ch <- res
+	}
+}
+
+// mark notes that a completion is to be flushed, once per step.
+func (c *completer) mark(done kernel.Completion) {
+	if n := len(c.flush); n > 0 && n <= 8 {
+		if slices.Contains(c.flush, done) {
+			return
+		}
+	} else if n > 8 {
+		if len(c.marked) == 0 {
+			for _, d := range c.flush {
+				c.marked[d] = struct{}{}
+			}
+		}
+		if _, ok := c.marked[done]; ok {
+			return
+		}
+		c.marked[done] = struct{}{}
+	}
+	c.flush = append(c.flush, done)
+}

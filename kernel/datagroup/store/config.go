@@ -1,0 +1,138 @@
+package store
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// Config configures a data group. An in-memory group has no ID, WAL, KV, Budget or Raft;
+// see OpenVolatile. The caller owns WAL, KV and Cache and closes them after the group.
+type Config struct {
+	ID    uint32 // number of its Raft group; 0 is the catalog's
+	FS    vfs.FS
+	Dir   string     // directory for segments and checkpoints
+	WAL   *wal.Group // this group's part of the node's WAL
+	KV    *kv.Store  // shared by the groups of a node; keys get a prefix
+	Cache *log.Cache // shared too; nil creates one
+	// Budget shares Limits.InFlightBytes and Limits.RetentionBudget with the node's other
+	// groups. It may be nil.
+	Budget *NodeBudget
+	Raft   Raft
+
+	Shards int // goroutines for windows and dispatch; 0 = number of CPUs
+	Logger zerolog.Logger
+	Now    func() time.Time // nil = time.Now
+	// Boot identifies this process's log entries; 0 picks a random number.
+	Boot   uint64
+	Limits Limits
+	// Discards counts discarded records; nil = a counter of the group's own.
+	Discards *kernel.Discards
+	// Watch receives KV writes, including replayed ones, in log order: after Get sees them
+	// and before they are confirmed. The slices are valid only during the call, which must
+	// not block or call the group. It may be nil.
+	Watch func(index uint64, written []KV)
+	// OnDeadLetters publishes a batch of dead letters and calls Done for each, from any
+	// goroutine. It runs on its own goroutine. If nil, dead letters are dropped.
+	OnDeadLetters func(*DeadLetterBatch)
+	// OnDisk reports low disk space before the first refused publish, and recovery after
+	// the last. free and floor are bytes. It must not block or call the group, and may be
+	// nil.
+	OnDisk func(low bool, free, floor int64)
+	// OnCorruption reports each unreadable range that a scrub pass finds. It must not block,
+	// and may be nil.
+	OnCorruption func(topic kernel.TopicID, partition int32, bad CorruptRange)
+	// Hold returns an error while publishes are to be refused, for a reason outside
+	// the group. It is called for each, and must not block. May be nil.
+	Hold func() error
+	// OnLead reports leadership changes in order, after the group starts or stops serving.
+	// It must not block, and may be nil.
+	OnLead func(raftgroup.Leadership)
+	// OnFailure is called when the group cannot go on; the node should stop
+	// then. It must not call Close itself, which would wait for it. May be nil.
+	OnFailure func(error)
+}
+
+// Raft configures a durable group's Raft replica.
+type Raft struct {
+	NodeID    string
+	Bootstrap []raftgroup.Server
+	Transport func() (raft.Transport, error) // nil: the only member
+	// Source fetches segments that this node lacks from other replicas; nil: none.
+	Source    Source
+	Timing    raftgroup.Timing
+	KeepBytes int64 // log kept before a checkpoint while there are no peers; 0 = 64 MiB
+	KeepPeers int64 // the same with peers; 0 = 64 MiB
+}
+
+// Limits bounds a group's resources. Zero fields take their defaults.
+type Limits struct {
+	// RecordBytes is the largest record or batch: 16 MiB of payload, and room
+	// for its headers.
+	RecordBytes int
+	// InFlightBytes is the uncommitted size at which Wait delays publishers (default 16
+	// MiB). Append fails at four times this.
+	InFlightBytes int64
+	// VolatileBytes is the memory for the records of an in-memory group (default 64 MiB).
+	// At half of it the records are written to disk, and at all of it Wait delays publishers.
+	VolatileBytes int64
+	// FlushBytes is how much log is replayed at most after a restart: a flush is
+	// due when that much has been applied since the last one, 64 MiB.
+	FlushBytes int64
+	// DiskFloor is the free space below which publishes are refused, reserved for
+	// operations that free space. Default 192 MiB, at most a quarter of the volume.
+	DiskFloor int64
+	// ScrubEvery is the interval between integrity checks; 0 disables them. ScrubRate is
+	// their read rate in bytes per second (default 4 MiB).
+	ScrubEvery time.Duration
+	ScrubRate  int64
+	// RetentionBudget limits evictable records in bytes (default a fifth of the volume, at
+	// most 50 GiB). Unsettled records do not count.
+	RetentionBudget int64
+}
+
+func (l Limits) withDefaults() Limits {
+	def := func(v *int64, d int64) {
+		if *v <= 0 {
+			*v = d
+		}
+	}
+	if l.RecordBytes <= 0 {
+		l.RecordBytes = 16<<20 + 512<<10
+	}
+	def(&l.InFlightBytes, 16<<20)
+	def(&l.VolatileBytes, 64<<20)
+	def(&l.FlushBytes, 64<<20)
+	def(&l.DiskFloor, 192<<20)
+	def(&l.ScrubRate, 4<<20)
+	return l
+}
+
+// held refuses publishes for reasons outside the group.
+func (g *Group) held() error {
+	if g.cfg.Hold == nil {
+		return nil
+	}
+	err := g.cfg.Hold()
+	if err != nil {
+		g.metrics.Refused.Add(1)
+	}
+	return err
+}
+
+// randomBoot draws a number for Config.Boot.
+func randomBoot() uint64 {
+	var b [8]byte
+	rand.Read(b[:]) // never fails
+	return max(binary.BigEndian.Uint64(b[:]), 1)
+}

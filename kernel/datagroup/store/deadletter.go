@@ -1,0 +1,415 @@
+package store
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// Per-group limits on waiting and in-flight dead letters.
+const (
+	maxPendingDeadLetters = 1 << 16
+	deadLetterBatchLength = 256
+	deadLetterBatchBytes  = 1 << 20 // the last record may exceed it
+)
+
+// DeadLetter is a record to be dead-lettered.
+type DeadLetter struct {
+	Record *kernel.View // owned by the letter
+	Reason kernel.DeathReason
+	// Held is set if an earlier attempt ended with Hold.
+	Held bool
+	// Offered is set if non-durable subscribers have been offered the dead letter. The
+	// publisher sets it before Done, for the next attempt.
+	Offered bool
+	// Reached lists the topics that already have the dead letter. The publisher adds to it
+	// before Done, for the next attempt.
+	Reached []kernel.TopicID
+}
+
+// DeadLetterBatch holds dead letters of one group. Each original is archived only after
+// its copy is stored, so a crash in between repeats it.
+type DeadLetterBatch struct {
+	Address kernel.GroupAddress
+	Limits  kernel.Limits
+	Letters []DeadLetter
+	// Last means that the group is being deleted, so there is no retry.
+	Last bool
+	// Refused means that the letters are publishes that the full queue refused. They are not
+	// stored, so they can be neither retried nor held.
+	Refused bool
+
+	left    atomic.Int32
+	keep    []bool
+	hold    []bool
+	pending []pendingDeadLetter
+	over    func(*DeadLetterBatch)
+}
+
+// Done reports that Letters[i] was stored or dropped or, with keep, must be retried.
+// Call it or Hold exactly once per letter, from any goroutine.
+func (b *DeadLetterBatch) Done(i int, keep bool) {
+	b.keep[i] = keep
+	if b.left.Add(-1) == 0 {
+		b.over(b)
+	}
+}
+
+// Hold reports that Letters[i] has no permitted target. Its record stays in the queue, even if the
+// batch is the last, and is retried without delaying later dead letters.
+func (b *DeadLetterBatch) Hold(i int) {
+	b.hold[i] = true
+	b.Done(i, true)
+}
+
+func newDeadLetterBatch(sh *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
+	b := &DeadLetterBatch{Address: *sh.Address(), Letters: letters, pending: pending, over: over}
+	b.keep = make([]bool, len(letters))
+	b.hold = make([]bool, len(letters))
+	b.left.Store(int32(len(letters)))
+	return b
+}
+
+var deathReasons = [...]kernel.DeathReason{
+	sharegroup.Rejected: kernel.DiedRejected, sharegroup.OverLimit: kernel.DiedLimit,
+	sharegroup.Expired: kernel.DiedExpired, sharegroup.MaxLen: kernel.DiedMaxLen,
+}
+
+// deadLetterWorker passes batches to Config.OnDeadLetters on its own goroutine, which
+// may block.
+type deadLetterWorker struct {
+	box           mailbox[*DeadLetterBatch]
+	onDeadLetters func(*DeadLetterBatch)
+	refused       atomic.Int64 // in-flight dead letters of rejected publishes
+}
+
+// maxRefused limits in-flight dead letters of rejected publishes.
+const maxRefused = 1024
+
+func newDeadLetterWorker(onDeadLetters func(*DeadLetterBatch)) *deadLetterWorker {
+	if onDeadLetters == nil {
+		onDeadLetters = func(b *DeadLetterBatch) {
+			for i := range b.Letters {
+				b.Done(i, false)
+			}
+		}
+	}
+	return &deadLetterWorker{box: newMailbox[*DeadLetterBatch](), onDeadLetters: onDeadLetters}
+}
+
+// step passes on all queued batches and reports whether there were any.
+func (u *deadLetterWorker) step() bool {
+	list := u.box.take()
+	for _, b := range list {
+		u.onDeadLetters(b)
+	}
+	busy := len(list) > 0
+	u.box.recycle(list)
+	return busy
+}
+
+// collectDead queues a group's newly dead records.
+func (s *shard) collectDead(sh *shareGroup, partition int32) {
+	for _, d := range s.dead {
+		s.countFailed(sh, partition, d)
+		if sh.policy.DeadLetter {
+			sh.enqueueDeadLetter(pendingDeadLetter{offset: d.Offset, partition: partition, reason: d.Reason})
+		}
+	}
+}
+
+// sendDeadLetters starts the group's next batch unless one is in flight.
+func (s *shard) sendDeadLetters(sh *shareGroup) {
+	if sh.deadLetterBatch != nil || len(sh.deadLetters) == 0 || s.finished || sh.postponed {
+		return
+	}
+	if !sh.policy.DeadLetter { // dead-lettering was turned off
+		s.countDiscarded(sh, kernel.DiscardDeadLetter, int64(len(sh.deadLetters)))
+		s.archiveAll(sh, sh.deadLetters)
+		sh.deadLetters, sh.deadLetterBytes = nil, 0
+		return
+	}
+	letters, pending := s.readDeadLetters(sh)
+	if len(letters) == 0 {
+		if len(sh.deadLetters) == 0 {
+			s.postpone(sh) // delivery may resume
+		}
+		return
+	}
+	term := s.term
+	b := newDeadLetterBatch(sh, letters, pending, func(b *DeadLetterBatch) {
+		s.ask(func() { s.finishDeadLetters(sh, b, term) })
+	})
+	b.Limits, b.Last = sh.limits, len(sh.deadLetterWaiters) > 0
+	sh.deadLetterBatch = b
+	if !s.under.box.post(b) {
+		sh.deadLetterBatch = nil
+	}
+}
+
+// readDeadLetters reads the next batch. Deleted records are archived; an unreadable one
+// ends the batch until the next tick.
+func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending []pendingDeadLetter) {
+	bytes, taken := 0, 0
+	for _, g := range sh.deadLetters {
+		if len(letters) == deadLetterBatchLength || bytes >= deadLetterBatchBytes {
+			break
+		}
+		w := sh.window(g.partition)
+		if w == nil || w.Settled(g.offset) {
+			taken++
+			sh.deadLetterBytes -= g.size
+			continue
+		}
+		if w.peekCursor == nil {
+			w.peekCursor = w.part.Log.Cursor()
+		}
+		w.peekCursor.SeekTo(g.offset)
+		v, err := w.peekCursor.Next()
+		if err != nil {
+			if _, corrupt := badEnd(err, g.offset); !corrupt {
+				s.postpone(sh)
+				break
+			}
+			s.countDiscarded(sh, kernel.DiscardCorrupt, 1)
+		}
+		taken++
+		if err != nil || v == nil || v.Offset != g.offset {
+			sh.deadLetterBytes -= g.size
+			s.archiveAll(sh, []pendingDeadLetter{g})
+			continue
+		}
+		letters = append(letters, DeadLetter{Record: v.Clone(), Reason: deathReasons[g.reason], Held: g.held, Offered: g.offered, Reached: g.reached})
+		g.stored = int32(v.Size)
+		pending = append(pending, g)
+		bytes += v.Size
+	}
+	for _, w := range sh.windows {
+		w.releasePeek()
+	}
+	sh.deadLetters = slices.Delete(sh.deadLetters, 0, taken)
+	return letters, pending
+}
+
+// finishDeadLetters archives the records whose dead letters are stored.
+func (s *shard) finishDeadLetters(sh *shareGroup, b *DeadLetterBatch, term uint64) {
+	if sh.gone || sh.group == nil || s.term != term || sh.deadLetterBatch != b {
+		return
+	}
+	sh.deadLetterBatch = nil
+	var again []pendingDeadLetter
+	released := false
+	for i, g := range b.pending {
+		g.offered = b.Letters[i].Offered
+		g.reached = b.Letters[i].Reached
+		switch {
+		case b.hold[i]:
+			s.holdDeadLetter(sh, g)
+		case b.keep[i]:
+			again = append(again, g)
+		default:
+			released = released || g.held
+			sh.deadLetterBytes -= g.size
+			s.archiveAll(sh, b.pending[i:i+1])
+		}
+	}
+	if released { // a permission was granted, so the next ones may have a target too
+		sh.retryHeldDeadLetters()
+	}
+	if len(again) > 0 {
+		sh.deadLetters = append(again, sh.deadLetters...)
+		if b.Last || len(sh.deadLetterWaiters) == 0 { // else the last try comes now
+			s.postpone(sh)
+		}
+	}
+	s.queue(sh)
+}
+
+func (s *shard) archiveAll(sh *shareGroup, list []pendingDeadLetter) {
+	for _, g := range list {
+		if w := sh.window(g.partition); w != nil {
+			w.Archive(g.offset, g.offset)
+		}
+	}
+}
+
+// postpone delays a group's dead letters until the next tick.
+func (s *shard) postpone(sh *shareGroup) {
+	if !sh.postponed {
+		sh.postponed = true
+		s.deadLetterRetries = append(s.deadLetterRetries, sh)
+	}
+}
+
+// retryDeadLetters retries postponed dead letters.
+func (s *shard) retryDeadLetters() {
+	for _, sh := range s.deadLetterRetries {
+		sh.postponed = false
+		if !sh.gone && sh.group != nil {
+			s.queue(sh)
+		}
+	}
+	clear(s.deadLetterRetries)
+	s.deadLetterRetries = s.deadLetterRetries[:0]
+	s.retryHeldDeadLetters()
+}
+
+// deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.
+// It drops the record if too many are in flight.
+func (g *Group) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
+	limits, ok := g.Limits(sh.ID)
+	if !ok || !limits.DeadLetter {
+		return
+	}
+	if g.under.refused.Add(1) > maxRefused {
+		g.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.Address().DiscardSource())
+		g.under.refused.Add(-1)
+		return
+	}
+	b := newDeadLetterBatch(sh, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { g.under.refused.Add(-1) })
+	b.Limits = limits
+	b.Refused = true
+	if !g.under.box.post(b) {
+		g.under.refused.Add(-1)
+	}
+}
+
+// viewOf returns a copy of a record in stored form.
+func viewOf(r *kernel.Record) *kernel.View {
+	var b record.Builder
+	b.SetAttributes(record.AttrBrokerEncoded)
+	b.Append(r)
+	var it record.Iter
+	if it.Reset(b.Bytes(), nil) != nil || !it.Next() {
+		return &kernel.View{}
+	}
+	v := *it.View()
+	return &v
+}
+
+// pendingDeadLetter is a record that is archived once its dead-letter copy is stored.
+type pendingDeadLetter struct {
+	offset    int64
+	partition int32
+	reason    sharegroup.Reason
+	held      bool             // see DeadLetter.Held
+	offered   bool             // see DeadLetter.Offered
+	stored    int32            // size of the record, once it has been read
+	reached   []kernel.TopicID // topics that have the copy
+	size      int64            // payload bytes, if the group limits them
+}
+
+// enqueueDeadLetter adds a record that awaits dead-lettering.
+func (sh *shareGroup) enqueueDeadLetter(g pendingDeadLetter) {
+	sh.accountBytes(&g)
+	sh.deadLetters = append(sh.deadLetters, g)
+}
+
+// accountBytes adds a pending dead letter's size, if the group limits bytes.
+func (sh *shareGroup) accountBytes(g *pendingDeadLetter) {
+	g.size = 0
+	if w := sh.window(g.partition); w != nil && sh.limits.AtLeastOnce && sh.limits.MaxBytes >= 0 {
+		g.size = w.measured(max(g.offset+1, w.known)).size(g.offset, g.offset)
+	}
+	sh.deadLetterBytes += g.size
+}
+
+// recountBytes recomputes the sizes after a limit change.
+func (sh *shareGroup) recountBytes() {
+	sh.deadLetterBytes = 0
+	for i := range sh.deadLetters {
+		sh.accountBytes(&sh.deadLetters[i])
+	}
+	for i := range sh.heldDeadLetters {
+		sh.accountBytes(&sh.heldDeadLetters[i])
+	}
+	if sh.deadLetterBatch != nil {
+		for i := range sh.deadLetterBatch.pending {
+			sh.accountBytes(&sh.deadLetterBatch.pending[i])
+		}
+	}
+}
+
+// waitingDead is how many dead records wait for their dead letters.
+func (sh *shareGroup) waitingDead() int64 {
+	n := int64(len(sh.deadLetters) + len(sh.heldDeadLetters))
+	if sh.deadLetterBatch != nil {
+		n += int64(len(sh.deadLetterBatch.pending))
+	}
+	return n
+}
+
+// deadLetterCapacity returns how many more dead letters may be pending. At zero,
+// delivery pauses, because a consumer could reject more.
+func (sh *shareGroup) deadLetterCapacity() int64 {
+	if !sh.policy.DeadLetter {
+		return math.MaxInt64
+	}
+	return max(0, maxPendingDeadLetters-sh.waitingDead())
+}
+
+// FlushDeadLetters waits for a group's pending dead letters before its deletion,
+// dropping those that no queue accepts. Held ones stay in the queue. It returns the number of the
+// others that are still pending when ctx ends, which is 0 for a missing group or on a follower.
+func (g *Group) FlushDeadLetters(ctx context.Context, id GroupID) (left int64) {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return 0
+	}
+	s := sh.topic.shard
+	over := make(chan struct{})
+	if !s.call(func() { s.beginFinalDeadLetters(sh, over) }) {
+		return 0
+	}
+	if s.manual {
+		for s.step() {
+		}
+	}
+	select {
+	case <-over:
+		return 0
+	case <-ctx.Done():
+	}
+	s.call(func() {
+		left = sh.activeDeadLetters()
+		s.endFinalDeadLetters(sh, over)
+	})
+	return left
+}
+
+// beginFinalDeadLetters starts the last attempts and closes over when they finish.
+func (s *shard) beginFinalDeadLetters(sh *shareGroup, over chan struct{}) {
+	if sh.gone || sh.group == nil || s.finished {
+		close(over)
+		return
+	}
+	sh.deadLetterWaiters = append(sh.deadLetterWaiters, over)
+	sh.postponed = false // do not wait for the next tick
+	s.touch(sh)
+}
+
+// endFinalDeadLetters removes a FlushDeadLetters waiter.
+func (s *shard) endFinalDeadLetters(sh *shareGroup, over chan struct{}) {
+	for i, c := range sh.deadLetterWaiters {
+		if c == over {
+			sh.deadLetterWaiters = append(sh.deadLetterWaiters[:i:i], sh.deadLetterWaiters[i+1:]...)
+			return
+		}
+	}
+}
+
+// notifyDeadLettersDone wakes FlushDeadLetters if nothing is pending.
+func (sh *shareGroup) notifyDeadLettersDone() {
+	if len(sh.deadLetterWaiters) == 0 || sh.group != nil && sh.activeDeadLetters() > 0 {
+		return
+	}
+	for _, c := range sh.deadLetterWaiters {
+		close(c)
+	}
+	sh.deadLetterWaiters = nil
+}

@@ -1,0 +1,138 @@
+package store
+
+import (
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+)
+
+// maxEvents limits the event buffer kept between Apply calls. Startup creates events for
+// every topic.
+const maxEvents = 1 << 12
+
+// dispatcher implements fsm.Dispatcher. It assigns topics to shards and routes the state
+// machine's events to them.
+type dispatcher struct {
+	shards []*shard
+	events [][]event // by shard, until Post
+}
+
+func newDispatcher(shards []*shard) *dispatcher {
+	return &dispatcher{shards: shards, events: make([][]event, len(shards))}
+}
+
+// NewTopic chooses a topic's shard by its first partition. Ordered topics share one.
+func (d *dispatcher) NewTopic(first PartitionID, ordered bool) *fsm.Topic {
+	if ordered {
+		first = 0
+	}
+	t := &topic{shard: d.shards[uint64(first)%uint64(len(d.shards))]}
+	t.Dispatch = t
+	return &t.Topic
+}
+
+func (d *dispatcher) NewPartition(t *fsm.Topic, spec PartitionSpec) *fsm.Partition {
+	p := &partition{topic: topicOf(t)}
+	p.Dispatch, p.trim.retention = p, spec.Retention
+	return &p.Partition
+}
+
+func (d *dispatcher) NewShareGroup(t *fsm.Topic, spec GroupSpec) *fsm.ShareGroup {
+	sh := &shareGroup{topic: topicOf(t), owner: spec.Owner}
+	sh.Dispatch = sh
+	sh.stat.seen.Store(-1)
+	sh.setLimits(spec.Limits)
+	return &sh.ShareGroup
+}
+
+func (d *dispatcher) Shards() int { return len(d.shards) }
+
+func (d *dispatcher) Notify(e fsm.Event) {
+	if e.Topic == nil {
+		for i := range d.events {
+			d.events[i] = append(d.events[i], event{Event: e})
+		}
+		return
+	}
+	if e.Kind == fsm.EventWindow { // unsettled records count as ready until the shard has the window
+		stat, end := &shareGroupOf(e.Group).stat, e.Partition.Log.End()
+		stat.ready.Add(e.Window.Unsettled(end))
+		stat.seen.Store(max(stat.seen.Load(), 0) + end)
+	}
+	i := topicOf(e.Topic).shard.index
+	d.events[i] = append(d.events[i], event{Event: e})
+}
+
+func (d *dispatcher) Post() {
+	for i, list := range d.events {
+		d.shards[i].post(list)
+		clear(list)
+		if d.events[i] = list[:0]; cap(list) > maxEvents {
+			d.events[i] = nil
+		}
+	}
+}
+
+// event is an item in a shard's inbox: a function to run, or else a state machine event.
+type event struct {
+	fsm.Event
+	call func()
+}
+
+// handle processes one event.
+func (s *shard) handle(e *event) {
+	if e.call != nil {
+		e.call()
+		return
+	}
+	t, p, sh := topicOf(e.Topic), partitionOf(e.Partition), shareGroupOf(e.Group)
+	switch e.Kind {
+	case fsm.EventExtended:
+		p.announced = e.End
+		s.extended(p, e.Offset)
+	case fsm.EventSettled:
+		if err := s.settled(sh, p, e.Data); err != nil {
+			s.log.Error().Err(err).Uint64("group", uint64(sh.ID)).Msg("failed to decode a settlement in the log; messages may be redelivered")
+		}
+	case fsm.EventTrimmed:
+		s.trimmed(p, e.Offset)
+	case fsm.EventPartition:
+		s.addPartition(p)
+	case fsm.EventGroup:
+		s.addShare(sh)
+	case fsm.EventWindow:
+		s.addWindow(sh, &window{Window: e.Window, part: p})
+	case fsm.EventOwner:
+		sh.owner = e.Owner
+		s.floorsMoved(t)
+	case fsm.EventRetention:
+		p.trim.retention = e.Retention
+		s.floorMoved(p)
+	case fsm.EventLimits:
+		s.applyLimits(sh, e.Limits)
+	case fsm.EventGroupDropped:
+		s.dropShare(sh)
+	case fsm.EventTopicDropped:
+		s.dropTopic(t)
+	case fsm.EventBound, fsm.EventUnbound, fsm.EventForgotten:
+		s.onQoS2Event(sh, e)
+	case fsm.EventFlush:
+		e.Job.AddWindows(s.index, s.durable())
+	case fsm.EventMerge:
+		e.Job.Reached()
+	case fsm.EventClear:
+		s.stepDown(errNotLeading)
+	}
+}
+
+// durable copies the durable windows.
+func (s *shard) durable() []snapshot.Window {
+	var list snapshot.WindowList
+	for _, t := range s.topics {
+		for _, sh := range t.state.shares {
+			for _, w := range sh.windows {
+				list.Add(sh.ID, w.part.ID, w.Window)
+			}
+		}
+	}
+	return list.Windows
+}

@@ -1,0 +1,304 @@
+package store
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+)
+
+const (
+	tickEvery    = time.Second
+	flushTimeout = 2 * time.Second
+)
+
+// drivers holds a group's goroutines, which only call step functions. Tests step a group
+// without starting them.
+type drivers struct {
+	wg      sync.WaitGroup
+	ctx     context.Context
+	cancel  context.CancelFunc
+	settle  chan struct{} // settlements have begun to wait
+	started bool
+
+	mu      sync.Mutex
+	stopped bool
+}
+
+func (d *drivers) start(g *Group) {
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	d.settle = make(chan struct{}, 1)
+	d.started = true
+	g.prop.delay = func() { signal(d.settle) }
+	g.keyed.Pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
+	for _, s := range g.shards {
+		d.wg.Go(func() { d.shard(s) })
+	}
+	d.run(g.under.box.wake, g.under.step)
+	d.run(g.out.box.wake, g.out.step)
+	d.wg.Go(func() { d.time(g) })
+	if g.snapshots != nil {
+		g.snapshots.Pause, g.fetcher.Pause = d.sleep, d.sleep
+		d.wg.Go(func() { d.pull(g.fetcher) })
+		d.wg.Go(func() { g.snapshots.Run(d.ctx, g.prop.unblocked.broadcast) }) // delayed publishers check again after each step
+		d.wg.Go(func() { d.compact(g.compactor) })
+		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
+	}
+	if g.spiller != nil {
+		d.wg.Go(func() { g.spiller.run(d.ctx) })
+	}
+}
+
+// run calls a step function until idle on each wakeup, and once more at shutdown.
+func (d *drivers) run(wake <-chan struct{}, step func() bool) {
+	d.wg.Go(func() {
+		for {
+			select {
+			case <-wake:
+				for step() {
+				}
+			case <-d.ctx.Done():
+				for step() {
+				}
+				return
+			}
+		}
+	})
+}
+
+// shard is run for a shard, which is also woken when something expires.
+func (d *drivers) shard(s *shard) {
+	timer := time.NewTimer(time.Hour)
+	timer.Stop()
+	defer timer.Stop()
+	for {
+		select {
+		case <-s.box.wake:
+		case <-timer.C:
+		case <-d.ctx.Done():
+			for s.step() {
+			}
+			return
+		}
+		for s.step() {
+		}
+		if wait, ok := s.nextDue(); ok {
+			timer.Reset(wait)
+		} else {
+			timer.Stop()
+		}
+	}
+}
+
+// time drives the settlement delay and the one-second tick.
+func (d *drivers) time(g *Group) {
+	tick := beat.NewTicker(tickEvery)
+	defer tick.Stop()
+	delay := time.NewTimer(time.Hour)
+	delay.Stop()
+	defer delay.Stop()
+	armed := false
+	for {
+		select {
+		case <-d.settle:
+			if !armed {
+				delay.Reset(settleDelay)
+				armed = true
+			}
+		case <-delay.C:
+			armed = false
+			g.prop.settleTimeout()
+		case <-tick.C:
+			g.tick()
+		case <-d.ctx.Done():
+			return
+		}
+	}
+}
+
+// compact runs the compactor on each wakeup.
+func (d *drivers) compact(c *compactor) {
+	for {
+		select {
+		case <-c.wake:
+			c.step(d.ctx)
+		case <-d.ctx.Done():
+			return
+		}
+	}
+}
+
+// A pull that has failed is tried again after a pause that doubles.
+const (
+	pullRetry    = 100 * time.Millisecond
+	pullRetryMax = 5 * time.Second
+)
+
+// pull brings segments as they are found to be missing.
+func (d *drivers) pull(p *repair.Fetcher) {
+	pause := pullRetry
+	retry := time.NewTimer(0) // fetch segments missing at startup
+	defer retry.Stop()
+	for {
+		select {
+		case <-p.Wake:
+		case <-retry.C:
+		case <-d.ctx.Done():
+			return
+		}
+		err := p.Step(d.ctx)
+		if err == nil || d.ctx.Err() != nil {
+			pause = pullRetry
+			continue
+		}
+		if pause > time.Second {
+			p.Logger.Warn().Err(err).Uint32("data_group", p.Group).Msg("failed to fetch segments from other replicas; will retry")
+		}
+		retry.Reset(pause)
+		pause = min(2*pause, pullRetryMax)
+	}
+}
+
+// Retry and logging intervals for KV writes on a full disk.
+const (
+	keyedRetry    = 200 * time.Millisecond
+	keyedComplain = int(30 * time.Second / keyedRetry)
+)
+
+// pause waits a moment; it returns false when the group stops.
+func (d *drivers) pause(g *Group, err error, tries int) bool {
+	if tries%keyedComplain == 0 {
+		g.cfg.Logger.Error().Err(err).Uint32("data_group", g.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
+	}
+	return d.sleep(keyedRetry)
+}
+
+// sleep waits; it returns false when the group stops.
+func (d *drivers) sleep(t time.Duration) bool {
+	wait := time.NewTimer(t)
+	defer wait.Stop()
+	select {
+	case <-wait.C:
+		return true
+	case <-d.ctx.Done():
+		return false
+	}
+}
+
+// spawn runs fn on a goroutine that stop waits for.
+func (d *drivers) spawn(fn func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.stopped {
+		d.wg.Go(fn)
+	}
+}
+
+// stop ends the goroutines after the log has closed. In-flight proposals are answered,
+// consumers ended and mailboxes closed.
+func (d *drivers) stop(g *Group) {
+	g.prop.abandon()
+	for _, s := range g.shards {
+		s.ask(func() { s.stepDown(errStopped) })
+		s.box.close()
+	}
+	g.out.box.close()
+	g.under.box.close()
+	d.mu.Lock()
+	d.stopped = true
+	d.mu.Unlock()
+	if d.started {
+		d.cancel()
+	}
+	d.wg.Wait()
+}
+
+// tick is called once a second.
+func (g *Group) tick() {
+	g.prop.tick()
+	g.checkMembership()
+	g.disk.check()
+	if g.snapshots != nil {
+		g.budget.update(g.fsm.Log().Segments(), g.shards)
+	}
+	switch {
+	case g.spiller != nil:
+		signal(g.spiller.wake)
+	case g.snapshots == nil || g.leading.Load() == 0:
+	case g.disk.low.Load() && g.snapshots.Wasteful():
+		g.snapshots.ProposeFlush()
+	default:
+		g.snapshots.Reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
+		signal(g.compactor.wake)
+	}
+	for _, s := range g.shards {
+		s.ask(s.tick)
+	}
+}
+
+// readiness lets others wait for the leadership.
+type readiness struct {
+	mu      sync.Mutex
+	stopped bool
+	leads   func() uint64 // term of the present leadership
+	ch      chan struct{} // closed while ready
+	on      bool
+}
+
+func (r *readiness) init(leads func() uint64) { r.ch, r.leads = make(chan struct{}), leads }
+
+// set marks the group ready in term, or not ready for 0.
+func (r *readiness) set(term uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	on := term != 0 && r.leads() == term // else it is over already
+	switch {
+	case on == r.on || r.stopped:
+		return
+	case on:
+		close(r.ch)
+	default:
+		r.ch = make(chan struct{})
+	}
+	r.on = on
+}
+
+// close ends all waiting, for ever.
+func (r *readiness) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.stopped && !r.on {
+		close(r.ch)
+	}
+	r.stopped, r.on = true, false
+}
+
+func (r *readiness) err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.stopped:
+		return errStopped
+	case !r.on:
+		return errNotLeading
+	}
+	return nil
+}
+
+func (r *readiness) wait(ctx context.Context) error {
+	for {
+		r.mu.Lock()
+		ch := r.ch
+		r.mu.Unlock()
+		if err := r.err(); err != errNotLeading {
+			return err
+		}
+		select {
+		case <-ch:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

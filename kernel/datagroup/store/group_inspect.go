@@ -1,0 +1,31 @@
+package store
+
+// Unacked returns the number of records that the consumer holds. It waits for the shard.
+func (m *Consumer) Unacked() (n int) {
+	m.shard.call(func() {
+		if g := m.share.group; g != nil && m.share.consumers[m.id] == m {
+			n = g.Held(m.id)
+		}
+	})
+	return n
+}
+
+// Settled reports for each offset of a partition whether a share group has settled it.
+// It returns nil if the group or partition does not exist.
+func (g *Group) Settled(id GroupID, partition int32, offsets []int64) (settled []bool) {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return nil
+	}
+	sh.topic.shard.call(func() {
+		for _, w := range sh.windows {
+			if sh.gone || w.part.Index != partition {
+				continue
+			}
+			for _, offset := range offsets {
+				settled = append(settled, w.Settled(offset))
+			}
+		}
+	})
+	return settled
+}

@@ -1,0 +1,420 @@
+package store
+
+import (
+	"encoding/binary"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+)
+
+// simNumbers is the number of packet IDs per simulated session.
+const simNumbers = 6
+
+// pinsim simulates two QoS 2 sessions in a history. One publishes; the other consumes
+// from a share group that also has ordinary consumers.
+type pinsim struct {
+	h     *history
+	part  PartitionID
+	group GroupID
+
+	uses   [simNumbers]simUse
+	count  uint64
+	token  uint64
+	stored map[uint64]bool // tokens known to be stored
+	absent map[uint64]bool // tokens known not to be stored
+
+	m     *Consumer
+	held  []int64 // delivered to m but not bound to a packet ID
+	pins  [simNumbers]simPin
+	order uint64
+	mine  map[int64]bool // offsets ever bound to the session; never redelivered
+}
+
+type simState int
+
+const (
+	simFree  simState = iota
+	simBegun          // publish or bind not yet confirmed
+	simIn             // confirmed
+	simTaking
+	simTaken
+	simEnding // release not yet confirmed
+)
+
+type simUse struct {
+	state        simState
+	count, token uint64
+	kept         uint64 // token of the last confirmed KV write
+}
+
+type simPin struct {
+	state  simState
+	id     kernel.QoS2ID
+	offset int64
+}
+
+const (
+	simPublisher = "/\x00p"
+	simReader    = "/\x00c"
+)
+
+func newPinsim(h *history) *pinsim {
+	return &pinsim{h: h, stored: map[uint64]bool{}, absent: map[uint64]bool{}, mine: map[int64]bool{}}
+}
+
+// prepare creates the topic and the group.
+func (p *pinsim) prepare() bool {
+	res, ok := p.h.do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
+	if !ok {
+		return false
+	}
+	p.part = PartitionID(res.IDs[0])
+	res, ok = p.h.do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	if ok {
+		p.group = GroupID(res.IDs[0])
+	}
+	return ok
+}
+
+func (p *pinsim) act() {
+	n, rng := p.h.rng.Intn(simNumbers), p.h.rng
+	switch rng.Intn(11) {
+	case 0, 1, 2:
+		p.publish(n)
+	case 3:
+		if p.m == nil {
+			p.join()
+		} else {
+			p.m.Credit(1 + rng.Intn(4))
+		}
+	case 4, 5:
+		p.pin(n)
+	case 6:
+		p.take(n)
+	case 7:
+		if x := &p.pins[n]; x.state == simTaken && p.m != nil {
+			x.state = simEnding
+			p.m.CompleteQoS2(x.id)
+		}
+	case 8:
+		if x := &p.pins[n]; x.state == simIn && completeQoS2(p.h.g, simReader, x.id) == nil {
+			x.state = simEnding // completing before PUBREC rejects the record
+		}
+	case 9:
+		p.leave()
+		if rng.Intn(3) == 0 {
+			p.forget()
+		}
+	default:
+		p.other(1)
+	}
+}
+
+// publish starts or repeats a publish with packet ID n, or releases the ID.
+func (p *pinsim) publish(n int) {
+	u, g := &p.uses[n], p.h.g
+	switch {
+	case u.state == simFree:
+		p.count++
+		p.token++
+		u.state, u.count, u.token = simBegun, p.count, p.token
+	case u.state == simIn && p.h.rng.Intn(2) == 0:
+		u.state = simEnding
+		if postUpdate(g, simPublisher, 0, SessionUpdate{Release: []uint16{uint16(n)}}, &simRelease{p, n, u.count}) != nil {
+			u.state = simIn
+		}
+		return
+	case u.state == simEnding:
+		return
+	}
+	r, set := prioritized(u.token), g.Targets(p.part)
+	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n)}
+	done := &simStored{p: p, n: n, count: u.count, token: u.token}
+	if n%2 == 0 { // errors are ignored because the publish is retried
+		g.AppendIdempotent(set, r, once, done, 0) //nolint:errcheck
+	} else {
+		done.keyed = true
+		g.AppendWithKV(set, r, []KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, once, done, 0) //nolint:errcheck
+	}
+}
+
+// simStored and simRelease are completions.
+type simStored struct {
+	p            *pinsim
+	n            int
+	count, token uint64
+	keyed        bool
+}
+
+func (d *simStored) Completed(_ uint64, res kernel.Result) {
+	if res.Err != nil {
+		return // a restart or retry resolves the outcome
+	}
+	d.p.stored[d.token] = true
+	u := &d.p.uses[d.n]
+	if d.keyed {
+		u.kept = max(u.kept, d.token)
+	}
+	if u.count == d.count && u.state == simBegun {
+		u.state = simIn
+		d.p.h.seen.once++
+	}
+}
+
+func (d *simStored) Flush() {}
+
+type simRelease struct {
+	p     *pinsim
+	n     int
+	count uint64
+}
+
+func (d *simRelease) Completed(_ uint64, res kernel.Result) {
+	if u := &d.p.uses[d.n]; u.count == d.count && u.state == simEnding && res.Err == nil {
+		u.state = simFree
+	}
+}
+
+func (d *simRelease) Flush() {}
+
+// join attaches the consuming session.
+func (p *pinsim) join() {
+	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simPinner)(p))
+	if err != nil {
+		p.h.failf("join: %v", err)
+		return
+	}
+	p.m = m
+	m.Credit(3)
+}
+
+func (p *pinsim) leave() {
+	if p.m != nil {
+		p.m.Leave()
+	}
+	p.m, p.held = nil, nil
+}
+
+func (p *pinsim) pin(n int) {
+	x := &p.pins[n]
+	switch {
+	case p.m == nil:
+		p.join()
+		return
+	case x.state != simFree || len(p.held) == 0:
+		return
+	}
+	p.order++
+	*x = simPin{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.held[0]}
+	p.held = p.held[1:]
+	p.m.BindQoS2(x.id, 0, x.offset)
+}
+
+func (p *pinsim) take(n int) {
+	x := &p.pins[n]
+	if x.state != simIn || p.m == nil {
+		return
+	}
+	if p.h.rng.Intn(4) == 0 {
+		x.state = simEnding
+		p.m.RejectQoS2(x.id, 0, x.offset)
+		return
+	}
+	x.state = simTaking
+	p.m.AcceptQoS2(x.id, 0, x.offset)
+}
+
+// Forget ends the consuming session unless a bind or accept is in flight.
+func (p *pinsim) forget() {
+	for i := range p.pins {
+		if s := p.pins[i].state; s == simBegun || s == simTaking {
+			return
+		}
+	}
+	if _, err := p.h.g.prop.command(fsm.ForgetCommand(simReader, 0)); err != nil {
+		return
+	}
+	for i := range p.pins {
+		if x := &p.pins[i]; x.state != simFree {
+			x.state = simEnding
+			p.h.seen.orphans++
+		}
+	}
+}
+
+// other adds an ordinary consumer with credit n.
+func (p *pinsim) other(n int) {
+	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{AutoSettle: true}, (*simOther)(p))
+	if err != nil {
+		p.h.failf("join: %v", err)
+		return
+	}
+	m.Credit(n)
+}
+
+type simPinner pinsim
+
+func (s *simPinner) Deliver(batch []kernel.Delivery) {
+	p := (*pinsim)(s)
+	p.handed(batch)
+	for _, d := range batch {
+		p.held = append(p.held, d.Offset)
+	}
+}
+
+func (s *simPinner) Ended(error) {}
+
+func (s *simPinner) Bound(packetIDs []uint16, err error) {
+	p := (*pinsim)(s)
+	for _, n := range packetIDs {
+		if x := &p.pins[n]; x.state == simBegun && err == nil {
+			x.state = simIn
+			p.mine[x.offset] = true
+			p.h.seen.pinned++
+		}
+	}
+}
+
+func (s *simPinner) Received(packetIDs []uint16, err error) {
+	for _, n := range packetIDs {
+		if x := &s.pins[n]; x.state == simTaking && err == nil {
+			x.state = simTaken
+		}
+	}
+}
+
+type simOther pinsim
+
+func (s *simOther) Deliver(batch []kernel.Delivery) { (*pinsim)(s).handed(batch) }
+func (s *simOther) Ended(error)                     {}
+
+// handed checks that no delivered record was ever bound to the QoS 2 session.
+func (p *pinsim) handed(batch []kernel.Delivery) {
+	for _, d := range batch {
+		p.h.note(int(d.Offset))
+		if p.mine[d.Offset] {
+			p.h.failf("record %d was redelivered after being bound to a QoS 2 session", d.Offset)
+		}
+	}
+}
+
+// crash discards the volatile state.
+func (p *pinsim) crash() { p.m, p.held = nil, nil }
+
+// check compares the idle node with the model.
+func (p *pinsim) check() {
+	part := p.h.g.partition(p.part)
+	if part == nil {
+		return
+	}
+	p.checkUses(p.h.g.fsm.PacketIDs(simPublisher))
+	p.checkPins(p.h.g.deliveriesOf(simReader))
+	p.checkStored(part)
+}
+
+func (p *pinsim) checkUses(packetIDs map[uint16]uint64) {
+	for n := range p.uses {
+		u := &p.uses[n]
+		used := packetIDs[uint16(n)] != 0
+		switch {
+		case u.state == simFree && used:
+			p.h.failf("packet ID %d is in use after its release", n)
+		case u.state == simIn && !used:
+			p.h.failf("packet ID %d is free before its release", n)
+		case u.state == simEnding && !used:
+			u.state = simFree
+		case u.state == simEnding:
+			u.state = simIn
+		case u.state == simBegun && used:
+			u.state = simIn
+			p.stored[u.token] = true
+		case u.state == simBegun:
+			u.state = simFree
+			p.absent[u.token] = true
+		}
+	}
+}
+
+func (p *pinsim) checkPins(deliveries map[uint16]*kernel.QoS2Delivery) {
+	for n := range p.pins {
+		x := &p.pins[n]
+		is := deliveries[uint16(n)]
+		if is != nil && (is.Count != x.id.Count || is.Offset != x.offset) {
+			p.h.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.Offset, is.Count)
+		}
+		switch {
+		case x.state == simFree && is != nil:
+			p.h.failf("packet ID %d is bound, want free", n)
+		case x.state == simIn && (is == nil || is.Received):
+			p.h.failf("packet ID %d is no longer awaiting PUBREC", n)
+		case x.state == simTaken && (is == nil || !is.Received):
+			p.h.failf("packet ID %d lost its committed PUBREC", n)
+		case is == nil:
+			x.state = simFree
+		case is.Received:
+			x.state = simTaken
+		default:
+			x.state = simIn
+			p.mine[x.offset] = true
+		}
+	}
+}
+
+func (p *pinsim) checkStored(part *partition) {
+	there := make(map[uint64]bool)
+	c := part.Log.Cursor()
+	for {
+		v, err := c.Next()
+		if p.h.left != nil {
+			return
+		}
+		if err != nil {
+			p.h.failf("read: %v", err)
+			return
+		}
+		if v == nil {
+			break
+		}
+		token := numberOf(v)
+		if there[token] || p.absent[token] {
+			p.h.failf("record %d is duplicated, or stored without its packet ID", token)
+		}
+		there[token] = true
+	}
+	for token := range p.stored {
+		if !there[token] {
+			p.h.failf("record %d was confirmed and is missing", token)
+		}
+	}
+	for n := 1; n < simNumbers; n += 2 {
+		value, err := p.h.g.Get([]byte{100 + byte(n)})
+		if err == nil && p.uses[n].kept > 0 && (len(value) != 8 || binary.BigEndian.Uint64(value) < p.uses[n].kept) {
+			p.h.failf("key %d has %x, which is older than record %d", n, value, p.uses[n].kept)
+		}
+	}
+}
+
+// settleDown lets an ordinary consumer drain the group.
+func (p *pinsim) settleDown() {
+	p.leave()
+	p.other(1 << 20)
+}
+
+// nothingLeft checks that only records awaiting PUBREC are unsettled at the end.
+func (p *pinsim) nothingLeft() {
+	if n := p.h.g.orphans(); n > 0 {
+		p.h.failf("%d abandoned QoS 2 deliveries remain, want 0", n)
+	}
+	pinned := make(map[int64]bool)
+	for i := range p.pins {
+		if x := &p.pins[i]; x.state == simIn {
+			pinned[x.offset] = true
+		}
+	}
+	w := p.h.g.shareGroup(p.group).window(0)
+	for off := w.part.Log.Start(); off < w.part.Log.End(); off++ {
+		if w.Settled(off) == pinned[off] {
+			p.h.failf("record %d: bound = %v, settled = %v, want exactly one", off, pinned[off], w.Settled(off))
+		}
+	}
+}

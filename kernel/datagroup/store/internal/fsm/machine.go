@@ -1,0 +1,369 @@
+package fsm
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/dedup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// Config connects a Machine to its data group.
+type Config struct {
+	Dispatcher Dispatcher
+	Proposer   Proposer
+	Completer  Completer
+	FlushBytes int64 // log size at which a flush is due
+	Metrics    *Metrics
+	Discards   *kernel.Discards
+	// Fail reports an entry that cannot be applied. It is called with the Machine's lock
+	// held. Later entries are ignored.
+	Fail func(error)
+}
+
+// Metrics holds a Machine's counters. They are safe for concurrent use.
+type Metrics struct {
+	Records    atomic.Uint64 // appended, counted once per target
+	Bytes      atomic.Uint64 // of entries applied
+	Entries    atomic.Uint64 // applied
+	Duplicates atomic.Uint64 // records dropped by deduplication ID
+}
+
+// Machine is the replicated state machine. It is safe for concurrent use, except where a
+// method says otherwise.
+type Machine struct {
+	Config
+	storage Storage // zero for an in-memory group
+
+	sync.Mutex // held by Apply, Restore and segment installation, so the log has one writer
+	log        *log.Log
+	logRef     atomic.Pointer[log.Log] // same as log, readable without the lock
+	table
+
+	nextPartition PartitionID
+	nextGroup     GroupID
+	producers     dedup.Producers
+	packetIDs     packetIDTables
+	ids           dedup.IDTable
+	index         uint64 // last applied index
+	term          uint64
+	time          int64 // monotonic entry time
+	sequence      int32 // of the last batch; orders the batches of ordered topics
+	sinceFlush    atomic.Int64
+	nextFlush     int64
+	flushDue      bool // requested by the current entry
+	mergeDue      []uint64
+	compactDue    *log.CompactionStep
+	broken        bool
+
+	// State of the running Apply.
+	reader   entry.Reader
+	key      kernel.IdempotencyKey // idempotency key of the next batch
+	batches  uint64                // batches of the entry so far
+	dropped  []uint64              // indexes of its duplicate and fenced QoS 2 batches
+	entry    raftgroup.Entry
+	body     *log.Body
+	proposal Proposal // nil unless this process proposed the entry
+	touched  []*Partition
+}
+
+// New returns an empty Machine. Call SetLog before Apply, and Attach if the group is durable.
+func New(cfg Config) *Machine {
+	m := &Machine{Config: cfg, table: newTable(), nextPartition: 1, nextGroup: 1, packetIDs: make(packetIDTables), nextFlush: cfg.FlushBytes}
+	m.producers.Init()
+	m.ids.Init(m.dedupWindow)
+	return m
+}
+
+// SetLog sets the log that holds the records. It must not run concurrently with Apply.
+func (m *Machine) SetLog(l *log.Log) {
+	m.log = l
+	m.logRef.Store(l)
+}
+
+// Log returns the current log. Restore replaces it.
+func (m *Machine) Log() *log.Log { return m.logRef.Load() }
+
+// Index returns the last applied log index. The caller holds the lock.
+func (m *Machine) Index() uint64 { return m.index }
+
+// Latest returns the time of the applied entries in Unix milliseconds, and the sequence
+// number of the last batch. A new leader continues from both.
+func (m *Machine) Latest() (time int64, sequence int32) {
+	m.Lock()
+	defer m.Unlock()
+	return m.time, m.sequence
+}
+
+// Apply applies committed entries: offsets are given here, and nowhere else.
+func (m *Machine) Apply(entries []raftgroup.Entry) {
+	m.Lock()
+	for i := range entries {
+		if m.broken {
+			break
+		}
+		if err := m.applyEntry(entries[i]); err != nil {
+			m.broken = true
+			if m.proposal != nil { // it would otherwise never complete
+				m.proposal.outcome().Err = ErrUnknown
+				m.complete()
+			}
+			m.Fail(fmt.Errorf("store: apply entry %d: %w", entries[i].Index, err))
+		}
+	}
+	m.post()
+	flush := m.storage.Writer != nil && m.sinceFlush.Load() >= m.nextFlush
+	if flush {
+		m.nextFlush += m.FlushBytes / 4 // in case the command is lost
+	}
+	m.Unlock()
+	if flush {
+		m.Proposer.RequestFlush()
+	}
+	m.Proposer.SendDue()
+}
+
+func (m *Machine) applyEntry(e raftgroup.Entry) error {
+	r := &m.reader
+	if err := r.Reset(e.Data); err != nil {
+		return err
+	}
+	if e.Term > m.term {
+		m.term = e.Term
+		m.Proposer.Reached(e.Term)
+	}
+	m.entry, m.index, m.body = e, e.Index, nil
+	m.batches, m.dropped = 0, m.dropped[:0]
+	m.time = max(m.time, r.Time)
+	m.ids.Sweep(m.time)
+	m.proposal = m.Proposer.Take(r.Boot, r.Counter)
+	m.Metrics.Entries.Add(1)
+	m.Metrics.Bytes.Add(uint64(len(e.Data)))
+	m.sinceFlush.Add(int64(len(e.Data)))
+	for r.Next() {
+		if err := m.applySection(&r.Section); err != nil {
+			return err
+		}
+	}
+	if r.Err != nil {
+		return r.Err
+	}
+	if m.proposal != nil {
+		m.complete()
+	}
+	m.startFiles()
+	return nil
+}
+
+// complete queues the entry's proposal for the completer.
+func (m *Machine) complete() {
+	m.proposal.outcome().Index = m.entry.Index
+	m.Completer.Add(m.proposal)
+	m.proposal = nil
+}
+
+func (m *Machine) applySection(s *entry.Section) error {
+	switch s.Kind {
+	case entry.SectionOnce:
+		s.Once.ID = m.key.ID
+		m.key = s.Once
+		return checkKey(&s.Once)
+	case entry.SectionID:
+		m.key.ID = s.Once.ID
+	case entry.SectionBatch:
+		return m.applyBatch(s)
+	case entry.SectionSettlement:
+		if m.reader.Term != m.entry.Term {
+			return nil // made in another term, whose in-flight state is gone
+		}
+		g, p := m.groups[s.Group], m.parts[s.Partition]
+		if g != nil && p != nil && p.topic == g.topic {
+			m.emit(g.topic, Event{Kind: EventSettled, Group: g, Partition: p, Data: s.Body})
+		}
+	case entry.SectionTrim:
+		if p := m.parts[s.Partition]; p != nil && m.reader.Term == m.entry.Term {
+			p.Log.Trim(s.Start)
+			p.Arrivals.trim(s.Start)
+			m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start()})
+		}
+	case entry.SectionCommand:
+		if m.outdated(s.Body) {
+			m.answer(CommandResult{})
+			return nil
+		}
+		return m.applyCommand(s.Body)
+	}
+	return nil
+}
+
+// applyBatch gives a batch its offsets in each of its targets. Targets that do
+// not exist (any more) discard it.
+func (m *Machine) applyBatch(s *entry.Section) error {
+	if err := CheckBatch(s.Body); err != nil {
+		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
+	}
+	m.sequence = record.LeaderEpoch(s.Body)
+	res := BatchResult{Base: -1}
+	name := m.key.ID
+	if ok, err := m.admitKey(); !ok {
+		s.Targets, res.Err, m.dropped = s.Targets[:0], err, append(m.dropped, m.batches)
+	}
+	m.batches++
+	for i, id := range s.Targets {
+		p := m.parts[id]
+		if p == nil {
+			m.countDiscarded(kernel.DiscardDeleted, int64(record.Count(s.Body)))
+			continue
+		}
+		if name != (kernel.DedupID{}) && m.isDuplicate(p, name) {
+			continue
+		}
+		base := p.Log.End()
+		duplicate := false
+		if i == 0 && record.ProducerID(s.Body) >= 0 { // the first target decides for all
+			base, duplicate, res.Err = m.producers.Check(id, s.Body, base)
+		}
+		if res.Err != nil {
+			break
+		}
+		if len(s.Targets) == 1 || i == 0 && record.Attributes(s.Body)&record.AttrBrokerEncoded == 0 {
+			res.Base = base
+		}
+		if duplicate {
+			break
+		}
+		m.link(p, base, s)
+	}
+	if m.proposal != nil {
+		o := m.proposal.outcome()
+		o.Results = append(o.Results, res)
+	}
+	return nil
+}
+
+// CheckBatch returns an error unless b can be linked into the log as one batch.
+func CheckBatch(b []byte) error {
+	_, rest, err := record.Split(b)
+	switch {
+	case err != nil:
+		return err
+	case len(rest) > 0 || record.LastOffsetDelta(b) < 0 || record.Count(b) < 0:
+		return record.ErrInvalid
+	}
+	return nil
+}
+
+// link puts a batch at the end of a partition.
+func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
+	if m.body == nil {
+		m.body = m.log.NewBody(m.entry.Index, m.time, m.entry.Data)
+	}
+	delta := record.LastOffsetDelta(s.Body)
+	if p.hasTTL() { // before the records become visible
+		p.Arrivals.append(m.time, base, p.ttl)
+	}
+	if record.Attributes(s.Body)&record.AttrExpiring != 0 {
+		p.expiring = base + int64(delta) + 1
+	}
+	if p.topic.prioritizing && mayHavePriority(s.Body) {
+		p.Prioritized.Store(base + int64(delta) + 1)
+	}
+	// A Kafka producer's batch already has the time that its response reports.
+	if p.retention.LogAppendTime && record.Attributes(s.Body)&record.AttrLogAppendTime == 0 {
+		p.Log.LinkWithAppendTime(base, m.body, s.Off, len(s.Body), delta)
+	} else {
+		p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
+	}
+	count := uint64(record.Count(s.Body))
+	p.topic.Published.Add(count)
+	p.topic.Ends.Add(int64(delta) + 1)
+	if p.topic.Bytes.on.Load() {
+		p.topic.Bytes.add(p, s.Body, base+int64(delta)+1)
+	}
+	m.Metrics.Records.Add(count)
+	if !p.touched {
+		p.touched = true
+		m.touched = append(m.touched, p)
+	}
+}
+
+// post releases the events and the completed proposals, once per Apply.
+func (m *Machine) post() {
+	for _, p := range m.touched {
+		p.touched = false
+		m.emit(p.topic, Event{Kind: EventExtended, Partition: p, Offset: p.expiring, End: p.Log.End()})
+	}
+	clear(m.touched)
+	m.touched = m.touched[:0]
+	m.Dispatcher.Post()
+	m.Completer.Post()
+	m.body, m.entry, m.proposal = nil, raftgroup.Entry{}, nil
+}
+
+// answer records a command's result for its caller.
+func (m *Machine) answer(res CommandResult) {
+	if m.proposal != nil {
+		o := m.proposal.outcome()
+		o.Answers = append(o.Answers, res)
+	}
+}
+
+// writeKeyed queues KV writes, which are applied before the entry completes.
+func (m *Machine) writeKeyed(puts []byte) {
+	if m.proposal == nil {
+		m.Completer.AddPuts(m.entry.Index, puts)
+		return
+	}
+	o := m.proposal.outcome()
+	o.Puts = append(o.Puts, puts)
+}
+
+// countDiscarded counts n records of the entry being applied, on the node that proposed it.
+func (m *Machine) countDiscarded(reason kernel.DiscardReason, n int64) {
+	if m.proposal != nil {
+		m.Discards.Add(reason, n, kernel.DiscardSource{})
+	}
+}
+
+// isDuplicate reports whether the partition already has id, and records it if not.
+func (m *Machine) isDuplicate(p *Partition, id kernel.DedupID) bool {
+	known := m.ids.Seen(p.ID, id, m.time)
+	if known {
+		m.Metrics.Duplicates.Add(1)
+		m.countDiscarded(kernel.DiscardDuplicate, 1)
+	}
+	return known
+}
+
+// dedupWindow returns a partition's deduplication window in milliseconds.
+func (m *Machine) dedupWindow(id PartitionID) int64 {
+	p := m.parts[id]
+	if p == nil {
+		return 0
+	}
+	keep := p.retention.DedupWindow()
+	return int64((keep + time.Millisecond - 1) / time.Millisecond)
+}
+
+// MissingTargets returns the targets that have not applied a message with id. The others
+// hold it durably.
+func (m *Machine) MissingTargets(targets []PartitionID, id kernel.DedupID, now int64) (missing []PartitionID) {
+	m.Lock()
+	defer m.Unlock()
+	now = max(now, m.time)
+	for _, part := range targets {
+		if !m.ids.Contains(part, id, now) {
+			missing = append(missing, part)
+		}
+	}
+	return missing
+}
+
+// DedupIDs returns the table of deduplication IDs, for tests. The caller must exclude Apply.
+func (m *Machine) DedupIDs() *dedup.IDTable { return &m.ids }

@@ -1,0 +1,298 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+)
+
+// qos2Delivery binds a share group record to a session. It is replicated state, so it
+// survives reconnects, restarts and failovers.
+type qos2Delivery struct {
+	kernel.QoS2ID
+	group  GroupID
+	part   PartitionID
+	offset int64
+	taken  bool
+}
+
+// Operations in a QoS2Command.
+const (
+	OpBind     = 1 // bind the record
+	OpAccept   = 2 // acked in the same entry; the packet ID stays in use
+	OpComplete = 3 // free the packet ID
+)
+
+// QoS2Command changes outbound deliveries. runs is built with AppendQoS2Run.
+func QoS2Command(runs []byte) []byte { return append([]byte{cmdQoS2}, runs...) }
+
+// AppendBind encodes an OpBind.
+func AppendBind(b []byte, id kernel.QoS2ID, epoch uint64, g GroupID, p PartitionID, offset int64) []byte {
+	b = binary.AppendUvarint(AppendQoS2Op(b, OpBind, id), epoch)
+	b = binary.AppendUvarint(b, uint64(g))
+	b = binary.AppendUvarint(b, uint64(p))
+	return binary.AppendUvarint(b, uint64(offset))
+}
+
+// AppendQoS2Op encodes an OpAccept or OpComplete.
+func AppendQoS2Op(b []byte, op byte, id kernel.QoS2ID) []byte {
+	b = binary.AppendUvarint(append(b, op), uint64(id.PacketID))
+	return binary.AppendUvarint(b, id.Count)
+}
+
+// AppendQoS2Run encodes a session's operations. changes holds ops of them.
+func AppendQoS2Run(b []byte, session string, ops int, changes []byte) []byte {
+	b = entry.AppendString(b, session)
+	b = binary.AppendUvarint(b, uint64(ops))
+	return append(b, changes...)
+}
+
+// applyQoS2 applies a cmdQoS2 command.
+func (m *Machine) applyQoS2(d *entry.Decoder) {
+	for len(d.B) > 0 && d.Err == nil {
+		session := d.String()
+		for n := d.Count(2); n > 0 && d.Err == nil; n-- {
+			m.applyPin(session, d)
+		}
+	}
+}
+
+// outdated reports whether a command that depends on the leader's state was made in an
+// earlier term: a session's record may have gone to another consumer since, or a group may
+// need the records to be compacted. The entry's waiters then get an unknown outcome.
+func (m *Machine) outdated(command []byte) bool {
+	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdCompact {
+		return false
+	}
+	if m.proposal != nil {
+		m.proposal.outcome().Outdated = true
+	}
+	return true
+}
+
+func (m *Machine) applyPin(session string, d *entry.Decoder) {
+	op, id := d.Byte(), d.PinID()
+	l := m.packetIDs[session]
+	var old *qos2Delivery
+	if l != nil {
+		old = l.pins[id.PacketID]
+	}
+	if op != OpBind && old != nil && old.Count != id.Count {
+		old = nil // stale: the packet ID was reused
+	}
+	switch op {
+	case OpBind:
+		epoch := d.Uvarint()
+		p := &qos2Delivery{QoS2ID: id, group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()), offset: d.Offset()}
+		if d.Err != nil || epoch != m.packetIDs.epoch(session) {
+			return
+		}
+		if old != nil {
+			m.unbind(old)
+		}
+		m.packetIDs.of(session).pin(p)
+		m.notifyBound(session, p)
+	case OpAccept:
+		if old != nil {
+			m.unbind(old)
+		}
+	case OpComplete:
+		switch {
+		case old == nil:
+		case IsAbandonedName(session):
+			m.unbindAbandoned(session, id.PacketID)
+		default:
+			delete(l.pins, id.PacketID)
+			m.abandon(session, old)
+		}
+	default:
+		d.Fail("unknown QoS 2 operation")
+	}
+}
+
+func (l *packetIDTable) pin(p *qos2Delivery) {
+	if l.pins == nil {
+		l.pins = make(map[uint16]*qos2Delivery)
+	}
+	l.pins[p.PacketID] = p
+}
+
+// notifyBound informs the shard of a binding. If the group is gone, only the packet ID
+// remains.
+func (m *Machine) notifyBound(session string, p *qos2Delivery) {
+	g, part := m.groups[p.group], m.parts[p.part]
+	if p.taken || g == nil || part == nil || part.topic != g.topic {
+		p.taken = true
+		return
+	}
+	g.boundCount++
+	m.emit(g.topic, Event{Kind: EventBound, Group: g, Partition: part, Offset: p.offset, Session: session, QoS2ID: p.QoS2ID})
+}
+
+// unbind detaches the record from a delivery.
+func (m *Machine) unbind(p *qos2Delivery) {
+	if p.taken {
+		return
+	}
+	p.taken = true
+	if g, part := m.groups[p.group], m.parts[p.part]; g != nil && part != nil {
+		g.boundCount--
+		m.emit(g.topic, Event{Kind: EventUnbound, Group: g, Partition: part, Offset: p.offset})
+	}
+}
+
+// forget deletes a session's packet ID table and abandons its bound records.
+func (m *Machine) forget(session string) {
+	l := m.packetIDs[session]
+	if l == nil {
+		return
+	}
+	delete(m.packetIDs, session)
+	var held []*ShareGroup
+	for _, packetID := range slices.Sorted(maps.Keys(l.pins)) {
+		p := l.pins[packetID]
+		if g := m.groups[p.group]; g != nil && !p.taken && !slices.Contains(held, g) {
+			held = append(held, g)
+		}
+		m.abandon(session, p)
+	}
+	for _, g := range held { // after the records have left the session's holders
+		m.emit(g.topic, Event{Kind: EventForgotten, Group: g, Session: session})
+	}
+}
+
+// dropQoS2 ends the QoS 2 deliveries of a deleted group.
+func (m *Machine) dropQoS2(g *ShareGroup) {
+	g.Deleted.Store(true)
+	if g.boundCount == 0 {
+		return
+	}
+	for name, l := range m.packetIDs {
+		for packetID, p := range l.pins {
+			switch {
+			case p.group != g.ID:
+			case IsAbandonedName(name):
+				m.unbindAbandoned(name, packetID)
+			default:
+				p.taken, p.group = true, 0
+			}
+		}
+	}
+	g.boundCount = 0
+}
+
+// QoS2Deliveries returns a session's outbound deliveries in order. It does not wait for
+// in-flight changes.
+func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
+	m.Lock()
+	defer m.Unlock()
+	l := m.packetIDs[session]
+	if l == nil {
+		return nil
+	}
+	list := slices.SortedFunc(maps.Values(l.pins), func(a, b *qos2Delivery) int { return cmp.Compare(a.Count, b.Count) })
+	out := make([]kernel.QoS2Delivery, len(list))
+	for i, p := range list {
+		out[i] = kernel.QoS2Delivery{QoS2ID: p.QoS2ID, Received: p.taken, Offset: p.offset}
+		if g, part := m.groups[p.group], m.parts[p.part]; g != nil && part != nil {
+			out[i].Group, out[i].Partition = g.spec.Address, part.Index
+		} else {
+			out[i].Received = true
+		}
+	}
+	return out
+}
+
+// appendQoS2 encodes all outbound deliveries by session and packet ID.
+func (ls packetIDTables) appendQoS2(b []byte) []byte {
+	var with []string
+	for session, l := range ls {
+		if len(l.pins) > 0 {
+			with = append(with, session)
+		}
+	}
+	slices.Sort(with)
+	b = binary.AppendUvarint(b, uint64(len(with)))
+	for _, session := range with {
+		l := ls[session]
+		b = binary.AppendUvarint(entry.AppendString(b, session), uint64(len(l.pins)))
+		for _, packetID := range slices.Sorted(maps.Keys(l.pins)) {
+			p := l.pins[packetID]
+			b = binary.AppendUvarint(b, uint64(packetID))
+			b = binary.AppendUvarint(b, p.Count)
+			b = binary.AppendUvarint(b, uint64(p.group))
+			b = binary.AppendUvarint(b, uint64(p.part))
+			b = entry.AppendBool(binary.AppendUvarint(b, uint64(p.offset)), p.taken)
+		}
+	}
+	return b
+}
+
+// decodeQoS2 reads the outbound deliveries, after the groups, and informs the shards.
+func (m *Machine) decodeQoS2(d *entry.Decoder) {
+	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+		session := d.String()
+		l := m.packetIDs.of(session)
+		for k := d.Count(6); k > 0 && d.Err == nil; k-- {
+			p := &qos2Delivery{
+				QoS2ID: d.PinID(), group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()),
+				offset: d.Offset(), taken: d.Bool(),
+			}
+			if d.Err == nil {
+				l.pin(p)
+				m.notifyBound(session, p)
+				if p.taken && IsAbandonedName(session) {
+					m.unbindAbandoned(session, p.PacketID)
+				}
+			}
+		}
+	}
+}
+
+// abandon moves an ended delivery that still has a record to its abandonedName.
+func (m *Machine) abandon(session string, p *qos2Delivery) {
+	g, part := m.groups[p.group], m.parts[p.part]
+	if p.taken || g == nil || part == nil {
+		return
+	}
+	m.unbind(p)
+	o := &qos2Delivery{QoS2ID: p.QoS2ID, group: p.group, part: p.part, offset: p.offset}
+	name := abandonedName(session, m.index)
+	m.packetIDs.of(name).pin(o)
+	m.notifyBound(name, o)
+}
+
+// unbindAbandoned ends an abandoned delivery.
+func (m *Machine) unbindAbandoned(name string, packetID uint16) {
+	l := m.packetIDs[name]
+	m.unbind(l.pins[packetID])
+	delete(l.pins, packetID)
+	if len(l.pins) == 0 {
+		delete(m.packetIDs, name)
+	}
+}
+
+// A record bound to a session may have reached the client, so it is rejected rather than
+// redelivered when the session ends (MQTT-4.8.2-5). Until that is logged it stays bound
+// under a reserved name, so that no crash or new leader delivers it.
+
+// abandonedName returns the reserved session name for deliveries abandoned in a log
+// entry. Real session names start with a tenant.
+func abandonedName(session string, index uint64) string {
+	return fmt.Sprintf("\x00%d\x00%s", index, session)
+}
+
+// IsAbandonedName reports whether name is reserved for abandoned deliveries.
+func IsAbandonedName(name string) bool { return strings.HasPrefix(name, "\x00") }
+
+// AbandonedSession returns the original session of an abandonedName.
+func AbandonedSession(name string) string {
+	_, session, _ := strings.Cut(name[1:], "\x00")
+	return session
+}

@@ -1,0 +1,108 @@
+package fsm
+
+import (
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// Storage connects a Machine to the files of a durable group.
+type Storage struct {
+	Writer  *snapshot.Writer
+	Keys    *kvstate.State
+	Fetcher *repair.Fetcher
+	// OpenLog opens the log of a checkpoint that the leader has sent.
+	OpenLog func(*log.Manifest) (*log.Log, error)
+	Logger  zerolog.Logger
+}
+
+// Attach makes the Machine durable. index is that of the checkpoint that its log was
+// opened from. It must be called before Load and Apply.
+func (m *Machine) Attach(s Storage, index uint64) { m.storage, m.index = s, index }
+
+// merge starts a segment compaction at the end of the entry; see startFiles.
+func (m *Machine) merge(d *entry.Decoder) {
+	ids := make([]uint64, 0, snapshot.MaxMerge)
+	for n := d.Int(snapshot.MaxMerge); n > 0 && d.Err == nil; n-- {
+		ids = append(ids, d.Uint64())
+	}
+	if d.Err == nil {
+		m.mergeDue = ids
+	}
+}
+
+// compact starts a compaction step at the end of the entry, unless that has a flush.
+func (m *Machine) compact(d *entry.Decoder) {
+	step := &log.CompactionStep{Partition: d.Uvarint(), First: d.Varint(), End: d.Varint(), Limit: d.Varint(), Now: d.Varint(), Horizon: d.Varint()}
+	if d.Err == nil {
+		m.compactDue = step
+	}
+}
+
+// startFiles starts the flush or compaction that the entry requested. It runs after the
+// whole entry, because replay resumes at the next. An entry creates at most one file, so a
+// flush wins and the leader proposes the compaction again.
+func (m *Machine) startFiles() {
+	index := m.entry.Index
+	switch {
+	case m.flushDue:
+		m.beginFlush()
+		if m.storage.Writer != nil && (m.mergeDue != nil || m.compactDue != nil) {
+			m.storage.Writer.ReleaseMerge()
+		}
+	case m.storage.Writer == nil:
+	case m.mergeDue != nil:
+		m.startMerge(m.log.Merge(index, m.mergeDue...), m.mergeDue, 0)
+	case m.compactDue != nil:
+		m.startMerge(m.log.Compact(index, *m.compactDue), nil, PartitionID(m.compactDue.Partition))
+	}
+	m.flushDue, m.mergeDue, m.compactDue = false, nil, nil
+}
+
+// beginFlush snapshots the state at this log index. Each shard and the completer add
+// their part on reaching the same index.
+func (m *Machine) beginFlush() {
+	bytes := m.sinceFlush.Swap(0)
+	m.nextFlush = m.FlushBytes
+	if m.storage.Writer == nil {
+		return
+	}
+	job := m.storage.Writer.NewFlush(m.entry.Index, bytes, m.log.BeginFlush(m.entry.Index), m.Snapshot(), m.Dispatcher.Shards())
+	m.Dispatcher.Notify(Event{Kind: EventFlush, Job: job})
+	m.Completer.AddCall(job.Reached)
+}
+
+// startMerge queues the segment or key compaction that this entry has planned. It passes
+// through the shards like a flush does, to stay ordered after earlier flushes.
+func (m *Machine) startMerge(plan *log.Plan, ids []uint64, keyed PartitionID) {
+	job := m.storage.Writer.NewMerge(m.entry.Index, plan, ids, keyed, m.Dispatcher.Shards())
+	m.Dispatcher.Notify(Event{Kind: EventMerge, Job: job})
+	m.Completer.AddCall(job.Reached)
+}
+
+// Unflushed returns the bytes applied since the last flush began.
+func (m *Machine) Unflushed() int64 { return m.sinceFlush.Load() }
+
+// AddUnflushed counts an abandoned snapshot's log as unflushed again.
+func (m *Machine) AddUnflushed(bytes int64) {
+	m.Lock()
+	defer m.Unlock()
+	m.nextFlush = m.sinceFlush.Add(bytes) + m.FlushBytes/4
+}
+
+// Adopt implements repair.SegmentStore.
+func (m *Machine) Adopt(l *log.Log, id uint64) error {
+	m.Lock()
+	defer m.Unlock()
+	if m.log != l {
+		return nil
+	}
+	return l.Adopt(id)
+}
+
+// Repaired implements repair.SegmentStore.
+func (m *Machine) Repaired() { m.storage.Writer.Wake() }

@@ -1,0 +1,259 @@
+package fsm
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/sharegroup"
+)
+
+func (m *Machine) createPartitions(d *entry.Decoder) (res CommandResult) {
+	id, revision := d.TopicID(), d.Uvarint()
+	n := d.Count(3)
+	specs := make([]PartitionSpec, 0, n)
+	for ; n > 0 && d.Err == nil; n-- {
+		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: decodeRetention(d), Ordered: d.Bool()})
+	}
+	if d.Err != nil {
+		return res
+	}
+	t := m.topics[id]
+	if t == nil {
+		t = m.newTopic(id, m.nextPartition, len(specs) > 0 && specs[0].Ordered)
+	}
+	m.table.mu.Lock()
+	defer m.table.mu.Unlock()
+	m.topics[id] = t
+	t.revision = max(t.revision, revision)
+	for _, s := range specs {
+		p := t.part(s.Index)
+		if p == nil {
+			p = m.addPartition(t, m.nextPartition, s)
+			m.nextPartition++
+			m.addWindows(p)
+			t.measure(m.time)
+		}
+		res.IDs = append(res.IDs, uint64(p.ID))
+	}
+	return res
+}
+
+// newTopic makes a topic that is not in the table yet.
+func (m *Machine) newTopic(id kernel.TopicID, first PartitionID, ordered bool) *Topic {
+	t := m.Dispatcher.NewTopic(first, ordered)
+	t.ID, t.Ordered = id, ordered
+	return t
+}
+
+// addPartition makes a partition that begins at 0. The caller holds the
+// table's lock.
+func (m *Machine) addPartition(t *Topic, id PartitionID, s PartitionSpec) *Partition {
+	lp, err := m.log.Create(uint64(id), 0)
+	if err != nil {
+		lp = m.log.Partition(uint64(id)) // restored from the checkpoint's manifest
+	}
+	p := m.Dispatcher.NewPartition(t, s)
+	p.ID, p.Index, p.topic, p.Log, p.retention = id, s.Index, t, lp, s.Retention
+	p.Arrivals.last = untimed
+	m.parts[id] = p
+	m.trackCompaction(p)
+	i, _ := slices.BinarySearchFunc(t.parts, s.Index, func(p *Partition, x int32) int { return cmp.Compare(p.Index, x) })
+	t.parts = slices.Insert(t.parts, i, p)
+	m.emit(t, Event{Kind: EventPartition, Partition: p})
+	return p
+}
+
+// addWindows gives the groups of a topic their windows on a new partition.
+func (m *Machine) addWindows(p *Partition) {
+	for _, g := range p.topic.groups {
+		m.addWindow(g, p, sharegroup.New(p.Log.Start()))
+	}
+}
+
+// addWindow creates a group's window on a partition.
+func (m *Machine) addWindow(g *ShareGroup, p *Partition, w *sharegroup.Window) {
+	m.emit(p.topic, Event{Kind: EventWindow, Group: g, Partition: p, Window: w})
+}
+
+func (m *Machine) dropTopic(id kernel.TopicID) {
+	t := m.topics[id]
+	if t == nil {
+		return
+	}
+	m.table.mu.Lock()
+	delete(m.topics, id)
+	gone := make(map[PartitionID]bool, len(t.parts))
+	for _, p := range t.parts {
+		gone[p.ID] = true
+		delete(m.parts, p.ID)
+		delete(m.compacted, p.ID)
+	}
+	for _, g := range t.groups {
+		m.dropQoS2(g)
+		delete(m.groups, g.ID)
+		delete(m.names, groupName{id, g.spec.Address.Group})
+	}
+	groups := t.groups
+	t.groups = nil
+	m.table.mu.Unlock()
+	m.producers.Drop(gone)
+	for _, p := range t.parts {
+		m.ids.Drop(p.ID)
+		m.log.Drop(uint64(p.ID))
+		m.Proposer.Forget(p.ID)
+	}
+	for _, g := range groups {
+		m.emit(t, Event{Kind: EventGroupDropped, Group: g})
+	}
+	m.emit(t, Event{Kind: EventTopicDropped})
+}
+
+func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
+	id, revision := d.TopicID(), d.Uvarint()
+	r := decodeRetention(d)
+	t := m.topics[id]
+	if d.Err != nil {
+		return res
+	}
+	if t == nil {
+		res.Err = kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "not found in the data group")
+		return res
+	}
+	if revision < t.revision {
+		return res // overtaken by a later command
+	}
+	m.table.mu.Lock()
+	defer m.table.mu.Unlock()
+	t.revision = revision
+	for _, p := range t.parts {
+		p.retention = r
+		m.trackCompaction(p)
+		m.emit(t, Event{Kind: EventRetention, Partition: p, Retention: r})
+	}
+	return res
+}
+
+func (m *Machine) createGroup(d *entry.Decoder) (res CommandResult) {
+	revision, spec := d.Uvarint(), decodeGroupSpec(d)
+	return m.makeGroup(d, spec, nil, revision)
+}
+
+func (m *Machine) createAt(d *entry.Decoder) CommandResult {
+	revision, spec := d.Uvarint(), decodeGroupSpec(d)
+	if d.Bool() {
+		spec.Limits = decodeLimits(d)
+	}
+	offsets := make(map[int32]int64)
+	for n := d.Uvarint(); n > 0 && d.Err == nil; n-- {
+		index := int32(d.Int(math.MaxInt32))
+		offsets[index] = d.Offset()
+	}
+	return m.makeGroup(d, spec, offsets, revision)
+}
+
+// makeGroup makes a group that begins at offsets, if there are any, else as spec
+// says.
+func (m *Machine) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int64, revision uint64) (res CommandResult) {
+	t := m.topics[spec.Topic]
+	if d.Err != nil {
+		return res
+	}
+	if t == nil {
+		res.Err = topicNotFound(spec.Address.Topic)
+		return res
+	}
+	if g := m.names[groupName{spec.Topic, spec.Address.Group}]; g != nil {
+		return CommandResult{IDs: []uint64{uint64(g.ID)}}
+	}
+	m.table.mu.Lock()
+	defer m.table.mu.Unlock()
+	g := m.addGroup(t, m.nextGroup, spec, revision)
+	m.nextGroup++
+	for _, p := range t.parts {
+		start := p.Log.End()
+		if spec.FromStart {
+			start = p.Log.Start()
+		}
+		if at, ok := offsets[p.Index]; ok { // the log may have been cut since
+			start = min(max(at, p.Log.Start()), p.Log.End())
+		}
+		m.addWindow(g, p, sharegroup.New(start))
+	}
+	if spec.Limits != nil { // measure visits all groups of the topic
+		t.measure(m.time)
+	}
+	return CommandResult{IDs: []uint64{uint64(g.ID)}}
+}
+
+// addGroup makes a share group without windows. The caller holds the table's
+// lock.
+func (m *Machine) addGroup(t *Topic, id GroupID, spec GroupSpec, revision uint64) *ShareGroup {
+	g := m.Dispatcher.NewShareGroup(t, spec)
+	g.ID, g.topic, g.spec, g.revision, g.limited = id, t, spec, revision, revision
+	m.groups[id] = g
+	m.names[groupName{t.ID, spec.Address.Group}] = g
+	i, _ := t.searchGroup(id)
+	t.groups = slices.Insert(t.groups, i, g)
+	m.emit(t, Event{Kind: EventGroup, Group: g})
+	return g
+}
+
+func (m *Machine) setOwner(d *entry.Decoder) (res CommandResult) {
+	id, owner := GroupID(d.Uvarint()), d.Bool()
+	if d.Err != nil {
+		return res
+	}
+	g := m.groups[id]
+	if g == nil {
+		res.Err = GroupNotFound(id)
+		return res
+	}
+	m.table.mu.Lock()
+	g.spec.Owner = owner
+	m.table.mu.Unlock()
+	m.emit(g.topic, Event{Kind: EventOwner, Group: g, Owner: owner})
+	return res
+}
+
+func (m *Machine) dropGroup(id GroupID) {
+	g := m.groups[id]
+	if g == nil {
+		return
+	}
+	m.dropQoS2(g)
+	m.table.mu.Lock()
+	delete(m.groups, id)
+	delete(m.names, groupName{g.topic.ID, g.spec.Address.Group})
+	if i, ok := g.topic.searchGroup(id); ok {
+		g.topic.groups = slices.Delete(g.topic.groups, i, i+1)
+	}
+	m.table.mu.Unlock()
+	if g.spec.Limits != nil {
+		g.topic.measure(m.time)
+	}
+	m.emit(g.topic, Event{Kind: EventGroupDropped, Group: g})
+}
+
+// mark sets flags on a share group, unless a listed partition has grown meanwhile.
+func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
+	id, mark := GroupID(d.Uvarint()), Mark(d.Byte())
+	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
+		p := m.parts[PartitionID(d.Uvarint())]
+		if offset := d.Offset(); p != nil && p.Log.End() != offset {
+			res.Err = ErrNotEmpty
+		}
+	}
+	g := m.groups[id]
+	if g == nil {
+		res.Err = GroupNotFound(id)
+	}
+	if d.Err == nil && res.Err == nil {
+		m.table.mu.Lock()
+		g.marks |= mark
+		m.table.mu.Unlock()
+	}
+	return res
+}

@@ -1,0 +1,370 @@
+package kvstate
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/storage/keyfile"
+	"github.com/trivium-mq/trivium/storage/kv"
+)
+
+// keyChain is the files that hold the keyed state of a checkpoint: a base, then
+// deltas, oldest first. No file: there are no keys.
+type Chain []keyfile.Meta
+
+// maxChain is how many files a chain has at most: a start reads them all.
+const MaxChain = 64
+
+// full reports whether the next file should be a base. That happens once the deltas are
+// as large as the base, so each key is written about twice.
+func (c Chain) full() bool {
+	if len(c) == 0 || len(c) >= MaxChain {
+		return true
+	}
+	var deltas int64
+	for _, m := range c[1:] {
+		deltas += m.Size
+	}
+	return deltas >= c[0].Size
+}
+
+func (c Chain) Size() (n int64) {
+	for _, m := range c {
+		n += m.Size
+	}
+	return n
+}
+
+func (c Chain) AppendTo(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(c)))
+	for _, m := range c {
+		b = append(b, byte(m.Kind))
+		b = binary.BigEndian.AppendUint64(b, m.Index)
+		b = binary.BigEndian.AppendUint64(b, uint64(m.Size))
+		b = binary.BigEndian.AppendUint32(b, m.Sum)
+	}
+	return b
+}
+
+// chainItem is the encoded size of a file.
+const chainItem = 1 + 8 + 8 + 4
+
+func ReadChain(r *bufio.Reader) (Chain, error) {
+	n, err := binary.ReadUvarint(r)
+	if err != nil {
+		return nil, entry.Truncated(err)
+	}
+	if n > MaxChain {
+		return nil, fmt.Errorf("%w: keyed state in %d files", entry.ErrFormat, n)
+	}
+	b := make([]byte, int(n)*chainItem)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return nil, entry.Truncated(err)
+	}
+	c := make(Chain, n)
+	for i := range c {
+		d := entry.Decoder{B: b[i*chainItem:][:chainItem]}
+		kind, index, size := keyfile.Kind(d.Byte()), d.Uint64(), d.Uint64()
+		c[i] = keyfile.Meta{Kind: kind, Index: index, Size: int64(size), Sum: binary.BigEndian.Uint32(d.B)}
+		if (kind == keyfile.Base) != (i == 0) || kind > keyfile.Delta || c[i].Size < 0 || i > 0 && index <= c[i-1].Index {
+			return nil, fmt.Errorf("%w: chain of keyed state", entry.ErrFormat)
+		}
+	}
+	return c, nil
+}
+
+// Save writes the changes since the last checkpoint and returns the files for the
+// checkpoint at index. Call Saved once that is durable; otherwise the next Save repeats
+// the work. Keys may be newer than index, because replay is idempotent.
+func (k *State) Save(index uint64) (Chain, error) {
+	if err := k.failed.Load(); err != nil {
+		return nil, *err
+	}
+	k.Mu.Lock()
+	defer k.Mu.Unlock()
+	if !k.taken.empty() {
+		k.Dirty.restore(k.taken)
+	}
+	k.taken, k.saving = k.Dirty.take(), index
+	if k.complete && k.taken.empty() {
+		return k.Chain, nil
+	}
+	kind := keyfile.Delta
+	if k.Chain.full() {
+		kind = keyfile.Base
+	}
+	if err := k.fs.MkdirAll(k.Dir); err != nil {
+		return nil, fmt.Errorf("store: keyed state: %w", err)
+	}
+	w, err := keyfile.Create(k.fs, k.Dir, kind, index)
+	if err != nil {
+		return nil, fmt.Errorf("store: keyed state: %w", err)
+	}
+	if kind == keyfile.Base {
+		err = k.writeAll(w)
+	} else {
+		err = k.writeChanged(w)
+	}
+	if err != nil || w.Count() == 0 && kind == keyfile.Base { // without keys there is no chain
+		return nil, errors.Join(err, w.Abort())
+	}
+	meta, err := w.Finish()
+	if err != nil {
+		return nil, err
+	}
+	if kind == keyfile.Base {
+		return Chain{meta}, nil
+	}
+	return append(k.Chain[:len(k.Chain):len(k.Chain)], meta), nil
+}
+
+func (k *State) writeAll(w *keyfile.Writer) error {
+	n := len(k.Prefix)
+	return k.DB.Iterate(k.Prefix, func(key, value []byte, index uint64) error {
+		return w.Add(keyfile.Entry{Key: key[n:], Value: value, Index: index})
+	})
+}
+
+func (k *State) writeChanged(w *keyfile.Writer) error {
+	n := len(k.Prefix)
+	if k.taken.over {
+		return k.DB.Changed(k.Prefix, k.since, func(key, value []byte, index uint64, deleted bool) error {
+			return w.Add(keyfile.Entry{Key: key[n:], Value: value, Index: index, Deleted: deleted})
+		})
+	}
+	for _, key := range k.taken.sorted() {
+		value, index, ok, err := k.DB.Get(k.Key([]byte(key)))
+		if err == nil {
+			err = w.Add(keyfile.Entry{Key: []byte(key), Value: value, Index: index, Deleted: !ok})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// saved says that the checkpoint at index, with the chain that save returned, is
+// durable.
+func (k *State) Saved(chain Chain, index uint64) {
+	k.Mu.Lock()
+	defer k.Mu.Unlock()
+	if k.saving == index { // else another state was loaded meanwhile
+		k.Chain, k.complete, k.since, k.taken = chain, true, index, dirtySet{}
+	}
+}
+
+// sweep removes the files that no kept checkpoint names.
+func (k *State) Sweep(kept []keyfile.Meta) error {
+	names, err := k.fs.List(k.Dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("store: keyed state: %w", err)
+	}
+	named := make(map[string]bool)
+	for _, m := range kept {
+		named[m.Name()] = true
+	}
+	removed := false
+	for _, name := range names {
+		if named[name] || !keyfile.IsName(name) {
+			continue
+		}
+		if err := k.fs.Remove(path.Join(k.Dir, name)); err != nil {
+			return fmt.Errorf("store: keyed state: %w", err)
+		}
+		removed = true
+	}
+	if !removed {
+		return nil
+	}
+	return k.fs.SyncDir(k.Dir)
+}
+
+// Load replaces all keys with those of a checkpoint, read from the files in chain or,
+// for a checkpoint sent by a peer, from rest.
+func (k *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
+	k.Mu.Lock()
+	defer k.Mu.Unlock()
+	if err := k.clear(); err != nil {
+		return err
+	}
+	k.Dirty.take()
+	k.highest, k.deleted = 0, false
+	k.Chain, k.complete, k.since, k.taken, k.saving = nil, false, 0, dirtySet{}, 0
+	_, err := rest.Peek(1)
+	here := errors.Is(err, io.EOF)
+	if err != nil && !here {
+		return err
+	}
+	if here {
+		err = k.loadFiles(chain)
+	} else {
+		err = k.loadSent(chain, rest)
+	}
+	if err != nil {
+		return err
+	}
+	if here { // else the next checkpoint has files of its own
+		k.Chain, k.complete, k.since = chain, true, index
+	}
+	return nil
+}
+
+// loadFiles loads the keys of the files that a chain names.
+func (k *State) loadFiles(chain Chain) error {
+	l, err := k.DB.Load(chain.Size(), true)
+	if err != nil {
+		return err
+	}
+	key := k.Key(nil)
+	err = keyfile.ReadChain(k.fs, k.Dir, chain, func(e keyfile.Entry) error {
+		k.highest = max(k.highest, e.Index)
+		key = append(key[:len(k.Prefix)], e.Key...)
+		return l.Put(key, e.Value, e.Index)
+	})
+	if err != nil {
+		return errors.Join(err, l.Abort())
+	}
+	return l.Finish()
+}
+
+// loadSent loads the keys of a chain whose files come one after the other.
+func (k *State) loadSent(chain Chain, rest *bufio.Reader) error {
+	l, err := k.DB.Load(chain.Size(), false)
+	if err != nil {
+		return err
+	}
+	for _, m := range chain {
+		if err := k.loadFile(l, keyfile.NewReader(rest, m)); err != nil {
+			return errors.Join(err, l.Abort())
+		}
+	}
+	if err := l.Finish(); err != nil {
+		return err
+	}
+	if _, err := rest.ReadByte(); !errors.Is(err, io.EOF) {
+		return errors.Join(fmt.Errorf("%w: bytes after the keyed state", entry.ErrFormat), err)
+	}
+	return nil
+}
+
+func (k *State) loadFile(l *kv.Loader, r *keyfile.Reader) error {
+	for {
+		e, ok, err := r.Next()
+		k.highest = max(k.highest, e.Index)
+		switch {
+		case err != nil || !ok:
+			return err
+		case e.Deleted:
+			err = l.Delete(k.Key(e.Key))
+		default:
+			err = l.Put(k.Key(e.Key), e.Value, e.Index)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// dirtyKeys tracks the keys written since the last checkpoint. On overflow it keeps only
+// a flag, and the checkpoint scans all keys by log index instead.
+type dirtyKeys struct {
+	mu    sync.Mutex
+	keys  map[string]struct{}
+	bytes int
+	over  bool
+	Most  int // keys; 0 = maxDirtyKeys
+}
+
+// Limits on tracked keys, about 8 MiB in total.
+const (
+	maxDirtyKeys  = 1 << 16
+	maxDirtyBytes = 4 << 20
+)
+
+// add marks keys dirty. Call it after writing them, because the checkpoint reads their
+// values.
+func (d *dirtyKeys) add(keys ...[]byte) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, k := range keys {
+		if d.over {
+			return
+		}
+		if _, ok := d.keys[string(k)]; ok {
+			continue
+		}
+		if d.keys == nil {
+			d.keys = make(map[string]struct{})
+		}
+		d.keys[string(k)] = struct{}{}
+		d.bytes += len(k)
+		d.check()
+	}
+}
+
+func (d *dirtyKeys) check() {
+	most := d.Most
+	if most == 0 {
+		most = maxDirtyKeys
+	}
+	if d.over || len(d.keys) > most || d.bytes > maxDirtyBytes {
+		d.over, d.keys, d.bytes = true, nil, 0
+	}
+}
+
+// dirtySet is the result of take: a set of keys, or an overflow flag.
+type dirtySet struct {
+	keys map[string]struct{}
+	over bool
+}
+
+func (s *dirtySet) empty() bool { return !s.over && len(s.keys) == 0 }
+
+// sorted returns the keys in order, so that equal states give equal files.
+func (s *dirtySet) sorted() []string {
+	out := make([]string, 0, len(s.keys))
+	for k := range s.keys {
+		out = append(out, k)
+	}
+	slices.Sort(out)
+	return out
+}
+
+// take returns the dirty keys and resets the set.
+func (d *dirtyKeys) take() dirtySet {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	set := dirtySet{d.keys, d.over}
+	d.keys, d.bytes, d.over = nil, 0, false
+	return set
+}
+
+// restore marks the keys of a failed checkpoint dirty again.
+func (d *dirtyKeys) restore(set dirtySet) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.over = d.over || set.over
+	if len(d.keys) < len(set.keys) {
+		d.keys, set.keys = set.keys, d.keys
+	}
+	for k := range set.keys {
+		d.keys[k] = struct{}{}
+	}
+	d.bytes = 0
+	for k := range d.keys {
+		d.bytes += len(k)
+	}
+	d.check()
+}

@@ -1,0 +1,216 @@
+// Package kvstate applies a data group's key-value writes and checkpoints them.
+package kvstate
+
+import (
+	"encoding/binary"
+	"errors"
+	"path"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// State is a data group's part of the node's key-value store.
+type State struct {
+	DB     *kv.Store // nil: a volatile group has none
+	Prefix []byte
+	batch  kv.Batch // for write, which has one caller
+	put    [][]byte // its keys
+
+	// highest is the highest index that wrote or deleted a key, and deleted records
+	// whether any key was deleted since loading. They let writes skip comparisons. Only
+	// Write and Load use them.
+	highest uint64
+	deleted bool
+
+	fs    vfs.FS
+	Dir   string    // directory of the checkpoint files
+	Dirty dirtyKeys // keys written since the last checkpoint
+
+	Mu       sync.Mutex // guards the fields below; held by the flusher and Load
+	Chain    Chain      // of the newest checkpoint
+	complete bool       // Chain has all keys except the dirty ones
+	since    uint64     // index of that checkpoint
+	taken    dirtySet   // keys being written to the next checkpoint
+	saving   uint64     // index of the next one
+
+	// failed holds the first write error. It blocks further writes and checkpoints, so
+	// that the next start replays the log from the previous checkpoint.
+	failed atomic.Pointer[error]
+
+	// Pause waits before retrying a write on a full disk, and returns false if the group
+	// is stopping. It is nil while nothing else could free space.
+	Pause func(err error, tries int) bool
+}
+
+// Prefix returns the prefix of a group's keys in the node's store.
+func Prefix(group uint32) []byte { return binary.BigEndian.AppendUint32(nil, group) }
+
+// New returns the state of a data group whose files are under dir.
+func New(db *kv.Store, group uint32, fsys vfs.FS, dir string) *State {
+	return &State{DB: db, Prefix: Prefix(group), fs: fsys, Dir: path.Join(dir, "keys")}
+}
+
+func (k *State) Key(key []byte) []byte {
+	return append(k.Prefix[:len(k.Prefix):len(k.Prefix)], key...)
+}
+
+// Write applies the KV writes of log entries; it is idempotent. It retries when the disk
+// is full or file descriptors run out, because the entries are committed and later ones
+// depend on them.
+func (k *State) Write(list []Write) error {
+	if err := k.failed.Load(); err != nil {
+		return *err
+	}
+	err := k.commit(list)
+	for tries := 0; (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && k.Pause != nil && k.Pause(err, tries); tries++ {
+		err = k.commit(list)
+	}
+	if err != nil {
+		k.failed.Store(&err)
+	}
+	return err
+}
+
+func (k *State) commit(list []Write) error {
+	defer k.batch.Reset()
+	k.put = k.put[:0]
+	for _, w := range list {
+		for _, body := range w.Puts {
+			if err := k.addToBatch(w.Index, body); err != nil {
+				return err
+			}
+		}
+	}
+	if k.DB == nil {
+		return ErrNoKeys
+	}
+	k.batch.MaxIndex = k.highest // during replay, lower indexes may already be applied
+	k.batch.NoTombstones = !k.deleted
+	if err := k.DB.Commit(&k.batch); err != nil {
+		return err
+	}
+	if len(list) > 0 {
+		k.highest = max(k.highest, list[len(list)-1].Index)
+	}
+	k.Dirty.add(k.put...)
+	clear(k.put)
+	return nil
+}
+
+// addToBatch adds the writes of one command to the batch.
+func (k *State) addToBatch(index uint64, body []byte) error {
+	entries, err := DecodePuts(body)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		k.put = append(k.put, e.Key)
+		k.deleted = k.deleted || e.Value == nil
+		switch {
+		case e.Value != nil:
+			k.batch.Put(k.Key(e.Key), e.Value, index)
+		case e.UpTo > 0:
+			k.batch.DeleteUpTo(k.Key(e.Key), index, e.UpTo)
+		default:
+			k.batch.Delete(k.Key(e.Key), index)
+		}
+	}
+	return nil
+}
+
+// PurgeTombstones removes tombstones up to index, below which the log is never replayed.
+func (k *State) PurgeTombstones(index uint64) error { return k.DB.PurgeTombstones(k.Prefix, index) }
+
+var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no keyed state"}
+
+// sum is of all keys, their values, and the indexes that have written them.
+func (k *State) Sum() uint64 {
+	if k.DB == nil {
+		return 0
+	}
+	sum := xxhash.New()
+	var b []byte
+	err := k.DB.Iterate(k.Prefix, func(key, value []byte, index uint64) error {
+		b = binary.BigEndian.AppendUint64(b[:0], index)
+		b = entry.AppendBytes(entry.AppendBytes(b, key[len(k.Prefix):]), value)
+		_, err := sum.Write(b)
+		return err
+	})
+	if err != nil {
+		return 0
+	}
+	return sum.Sum64()
+}
+
+func (k *State) clear() error { return k.DB.Clear(k.Prefix) }
+
+// empty makes the state that has no keys, and needs no files.
+func (k *State) Empty() error {
+	k.complete = true
+	return k.clear()
+}
+
+// keyedWrite is the keyed writes of one entry.
+type Write struct {
+	Index uint64
+	Puts  [][]byte
+}
+
+// decodePuts decodes the output of putCommand after the kind byte.
+func DecodePuts(b []byte) ([]KV, error) {
+	d := entry.Decoder{B: b}
+	n := d.Count(2)
+	entries := make([]KV, 0, min(n, 1024))
+	for ; n > 0 && d.Err == nil; n-- {
+		e := KV{Key: d.Bytes()}
+		switch d.Byte() {
+		case putDelete:
+		case putValue:
+			e.Value = d.Bytes()
+		case putDeleteUpTo:
+			e.UpTo = d.Uvarint()
+		default:
+			d.Fail("mark of a put")
+		}
+		entries = append(entries, e)
+	}
+	return entries, d.Err
+}
+
+// The operation byte that follows each key.
+const (
+	putDelete     = iota
+	putValue      // followed by the value
+	putDeleteUpTo // followed by the highest log index to delete
+)
+
+// AppendPuts appends the encoding of entries to b.
+func AppendPuts(b []byte, entries []KV) []byte {
+	b = binary.AppendUvarint(b, uint64(len(entries)))
+	for _, e := range entries {
+		b = entry.AppendBytes(b, e.Key)
+		switch {
+		case e.Value != nil:
+			b = entry.AppendBytes(append(b, putValue), e.Value)
+		case e.UpTo > 0:
+			b = binary.AppendUvarint(append(b, putDeleteUpTo), e.UpTo)
+		default:
+			b = append(b, putDelete)
+		}
+	}
+	return b
+}
+
+// KV is one entry of the keyed state. A nil Value deletes the key; with UpTo only
+// if the log index that wrote it is not higher.
+type KV struct {
+	Key, Value []byte
+	UpTo       uint64 // 0 means unconditional
+}

@@ -1,0 +1,236 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// Segment compaction rewrites sparse segments and joins small ones. The leader logs one
+// compaction at a time, and each replica's Writer runs it in order. The inputs are
+// deleted once both retained checkpoints are newer.
+const (
+	mergeRate      = 32 << 20        // bytes a second while no flush waits
+	compactTimeout = 2 * time.Minute // after this a request counts as lost
+	mergeJoin      = 8               // small neighbours that are joined
+	MaxMerge       = 64              // segments per compaction
+)
+
+// CompactRetry is how long a partition is skipped after its key compaction failed.
+const CompactRetry = 10 * time.Minute
+
+var errStopped = errors.New("the data group has stopped")
+
+// merge carries out the merge at the front of the queue.
+func (w *Writer) merge(j *Job) (more bool, err error) {
+	defer w.CheckDisk()
+	err = j.plan.WritePaced(func(n int) error { return w.pace(n) })
+	w.Machine.Lock()
+	switch {
+	case err == nil:
+		err = w.Machine.Log().Install(j.plan)
+	case !w.Alone() && w.awaited(err):
+		w.Machine.Unlock()
+		return false, nil // the fetcher wakes the Writer
+	case w.isPermanent(err):
+		err = errors.Join(err, w.Machine.Log().AbortMerge(j.plan))
+		w.Machine.Unlock()
+		w.exclude(j, err)
+		return w.finish(j), nil
+	}
+	w.Machine.Unlock()
+	if err != nil {
+		return false, fmt.Errorf("store: merge %d: %w", j.index, err)
+	}
+	if j.partition != 0 {
+		w.Metrics.KeyCompactions.Add(1)
+	} else {
+		w.Metrics.Merges.Add(1)
+	}
+	return w.finish(j), nil
+}
+
+// finish ends a merge, and reports whether there is more to do.
+func (w *Writer) finish(j *Job) (more bool) {
+	j.plan.Release()
+	more = w.pop(j)
+	w.merging.Store(0)
+	if j.partition != 0 {
+		w.CompactEnded()
+	}
+	return more
+}
+
+// MergePending reports whether a compaction was proposed and has not finished.
+func (w *Writer) MergePending(now int64) bool {
+	asked := w.merging.Load()
+	return asked > 0 && (now-asked < int64(compactTimeout) || w.waiting.Load() > 0)
+}
+
+// ClaimMerge reserves the right to propose a compaction. Only one may be pending, because
+// each is chosen from the segments that the previous one leaves.
+func (w *Writer) ClaimMerge(now int64) bool {
+	asked := w.merging.Load()
+	return !w.MergePending(now) && w.merging.CompareAndSwap(asked, max(now, 1))
+}
+
+// ReleaseMerge ends the reservation of a compaction that will not run.
+func (w *Writer) ReleaseMerge() { w.merging.Store(0) }
+
+// Excluded returns the number of segments that failed to compact and are not chosen again.
+func (w *Writer) Excluded() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.excluded)
+}
+
+// awaited reports whether a compaction's missing input is being fetched. Flushes wait,
+// because all replicas must compact identically.
+func (w *Writer) awaited(err error) bool {
+	if errors.Is(err, log.ErrMissing) {
+		return w.Fetcher.Recoverable()
+	}
+	return w.Fetcher.Repair(err)
+}
+
+// isPermanent reports whether retrying a compaction would not help soon.
+func (w *Writer) isPermanent(err error) bool {
+	return errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrNotAdjacent) ||
+		w.Alone() && errors.Is(err, vfs.ErrNoSpace)
+}
+
+// exclude marks corrupt segments as not compactable, so that readers still see the
+// corruption.
+func (w *Writer) exclude(j *Job, err error) {
+	if j.partition != 0 {
+		w.Logger.Warn().Err(err).Uint64("partition", uint64(j.partition)).Dur("retry_in", CompactRetry).
+			Msg("failed to compact a partition; superseded records stay until the next attempt")
+		w.CompactFailed(j.partition)
+		return
+	}
+	w.Logger.Warn().Err(err).Uint64("index", j.index).Msg("failed to compact segments; their disk space is not reclaimed")
+	if errors.Is(err, vfs.ErrNoSpace) {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.excluded == nil {
+		w.excluded = make(map[uint64]bool)
+	}
+	for _, id := range j.ids {
+		w.excluded[id] = true
+	}
+}
+
+// pace rate-limits compaction to protect publish latency, unless flushes are waiting.
+func (w *Writer) pace(n int) error {
+	w.Metrics.MergedBytes.Add(uint64(n))
+	if w.Pause == nil || w.waiting.Load() > 1 {
+		return nil
+	}
+	if !w.Pause(time.Duration(int64(n) * int64(time.Second) / mergeRate)) {
+		return errStopped
+	}
+	return nil
+}
+
+// Reclaim requests flushes and compactions that free disk space. The leader calls it
+// every second with the free bytes and the alarm threshold.
+func (w *Writer) Reclaim(now, free, floor int64) {
+	if w.waiting.Load() > 0 || w.full.Load() {
+		return
+	}
+	if w.held() {
+		w.ProposeFlush()
+		return
+	}
+	if w.Sending() || !w.ClaimMerge(now) {
+		return
+	}
+	w.mu.Lock()
+	ids := ChooseMerge(w.Machine.Log().Segments(), w.excluded, w.FlushBytes, max(free-floor, free/4))
+	w.mu.Unlock()
+	if len(ids) == 0 {
+		w.merging.Store(0)
+		return
+	}
+	if err := w.ProposeMerge(ids); err != nil {
+		w.merging.Store(0)
+	}
+}
+
+// Wasteful reports whether a flush would free space: dead segments held by old
+// checkpoints, or a long and mostly settled log.
+func (w *Writer) Wasteful() bool {
+	if w.waiting.Load() > 0 || w.full.Load() {
+		return false
+	}
+	dead := w.deadBytes()
+	log, needed := w.Machine.Unflushed(), w.Machine.Log().HeadBytes()
+	return (dead > 0 || log >= w.FlushBytes/4) && dead+log > 2*needed
+}
+
+// deadBytes returns the size of the segments that only checkpoints refer to.
+func (w *Writer) deadBytes() (dead int64) {
+	for _, st := range w.Machine.Log().Segments() {
+		if st.Runs == 0 && !st.Missing {
+			dead += st.Size
+		}
+	}
+	return dead
+}
+
+// held reports whether another checkpoint would free many dead segments. It does not ask
+// again for the same segments, which something else may be holding.
+func (w *Writer) held() bool {
+	dead := w.deadBytes()
+	if dead != w.dead {
+		w.dead, w.asked = dead, 0
+	}
+	if dead < w.FlushBytes/2 || w.asked > 2*keptCheckpoints {
+		return false
+	}
+	w.asked++
+	return true
+}
+
+// ChooseMerge returns the adjacent segments most worth compacting, or none. It writes at
+// most two units and at most the given space, and must either join eight small segments
+// or free more than it writes and at least an eighth of a unit.
+func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room int64) []uint64 {
+	var best []uint64
+	var bestGain int64
+	for i := range list {
+		var ids []uint64
+		var live, size int64
+		small := true
+		for _, st := range list[i:] {
+			if st.Runs == 0 && !st.Missing {
+				continue
+			}
+			if st.Missing || excluded[st.ID] || len(ids) == MaxMerge {
+				break
+			}
+			l := min(st.LiveBytes, st.Size)
+			if live+l > min(2*unit, room) {
+				break
+			}
+			ids, live, size = append(ids, st.ID), live+l, size+st.Size
+			small = small && st.Size <= unit/4
+			gain := size - live
+			if gain < max(live, unit/8) {
+				if !small || len(ids) < mergeJoin {
+					continue
+				}
+				gain = 1 // only the number of files
+			}
+			if gain > bestGain {
+				best, bestGain = append(best[:0], ids...), gain
+			}
+		}
+	}
+	return best
+}

@@ -1,0 +1,168 @@
+package store
+
+import (
+	"fmt"
+	"runtime"
+	"sync/atomic"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+)
+
+func TestKVState(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	g := n.open()
+	defer n.close(g)
+	for i := range 5 {
+		must(t, g.Put(soon(t), []KV{{Key: fmt.Appendf(nil, "k/%d", i), Value: fmt.Append(nil, i)}, {Key: fmt.Append(nil, "other", i), Value: []byte("x")}}))
+	}
+	must(t, g.Put(soon(t), []KV{{Key: []byte("k/2")}, {Key: []byte("k/3"), Value: []byte("three")}}))
+	var list []string
+	must(t, g.Iterate([]byte("k/"), func(key, value []byte) error {
+		list = append(list, string(key)+"="+string(value))
+		return nil
+	}))
+	if got := fmt.Sprint(list); got != "[k/0=0 k/1=1 k/3=three k/4=4]" {
+		t.Fatalf("Iterate = %s, want [k/0=0 k/1=1 k/3=three k/4=4]", got)
+	}
+	code(t, g.Put(soon(t), []KV{{Value: []byte("x")}}), kernel.CodeInvalid)
+	code(t, g.Put(soon(t), []KV{{Key: []byte("x"), Value: make([]byte, 17<<20)}}), kernel.CodeTooLarge)
+	v := volatileGroup(t, Limits{})
+	code(t, v.Put(soon(t), []KV{{Key: []byte("x")}}), kernel.CodeNotAllowed)
+}
+
+// TestKVTombstonesArePurged checks that a tombstone is kept only while the log can be
+// replayed from before the deletion.
+func TestKVTombstonesArePurged(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.limits.FlushBytes = 8 << 10
+	g := n.open()
+	defer n.close(g)
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	key := []byte("k")
+	must(t, g.Put(soon(t), []KV{{Key: key, Value: []byte("new")}}))
+	must(t, g.Put(soon(t), []KV{{Key: key}}))
+	again := func() []byte { // simulates replay of an older write
+		must(t, n.kv.Put(g.keyed.Key(key), []byte("old"), 1))
+		value, err := g.Get(key)
+		must(t, err)
+		return value
+	}
+	if got := again(); got != nil {
+		t.Fatalf("deleted key = %q after replay, want nil", got)
+	}
+	for i := uint64(0); g.Metrics().Checkpoints.Load() < 3; i += 10 {
+		publish(t, g, g.Targets(parts...), i, i+10)
+	}
+	if got := again(); got == nil {
+		t.Error("tombstone still exists after three checkpoints")
+	}
+}
+
+// TestKVStateIsRebuilt checks that the checkpoint and log restore the exact KV state,
+// regardless of the store's contents at startup.
+func TestKVStateIsRebuilt(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.limits.FlushBytes = 8 << 10
+	g := n.open()
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	put := func(key, value string) {
+		e := KV{Key: []byte(key)}
+		if value != "" {
+			e.Value = []byte(value)
+		}
+		must(t, g.Put(soon(t), []KV{e}))
+	}
+	put("kept", "1")
+	put("changed", "1")
+	put("gone", "1")
+	put("gone", "")
+	put("gone later", "1")
+	for i := uint64(0); g.Metrics().Checkpoints.Load() < 2; i += 10 {
+		publish(t, g, g.Targets(parts...), i, i+10)
+	}
+	put("changed", "2")
+	put("gone later", "")
+	put("late", "1")
+	n.close(g)
+
+	check := func(g *Group) {
+		t.Helper()
+		var got []string
+		must(t, g.Iterate(nil, func(key, value []byte) error {
+			got = append(got, string(key)+"="+string(value))
+			return nil
+		}))
+		if want := "[changed=2 kept=1 late=1]"; fmt.Sprint(got) != want {
+			t.Errorf("KV state = %v, want %s", got, want)
+		}
+	}
+	must(t, n.kv.Clear(nil)) // simulate a lost directory
+	g = n.open()
+	check(g)
+	n.close(g)
+	must(t, n.kv.Put(g.keyed.Key([]byte("invented")), []byte("x"), 1<<40)) // simulate corruption
+	must(t, n.kv.Put(g.keyed.Key([]byte("kept")), []byte("wrong"), 1<<40))
+	must(t, n.kv.Delete(g.keyed.Key([]byte("late")), 1<<40))
+	g = n.open()
+	defer n.close(g)
+	check(g)
+}
+
+// TestKVWriteWaitsForDiskSpace checks that a committed KV write, and all commands after
+// it, complete only once the store has disk space.
+func TestKVWriteWaitsForDiskSpace(t *testing.T) {
+	full := int64(1)
+	var free, looks atomic.Int64
+	free.Store(1 << 40)
+	store, err := kv.Open(t.TempDir(), func() (int64, error) {
+		looks.Add(1)
+		return free.Load(), nil
+	})
+	must(t, err)
+	defer store.Close()
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.kv = store
+	g := n.open()
+	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))
+	free.Store(full)
+	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("2")}}), kernel.CodeUnavailable)
+	// Bypass the check in Put, as if the disk filled with the write in flight.
+	first, err := g.prop.command(fsm.PutCommand([]KV{{Key: []byte("k"), Value: []byte("3")}}))
+	must(t, err)
+	second, err := g.prop.command(fsm.BarrierCommand())
+	must(t, err)
+	for before := looks.Load(); looks.Load() < before+2; { // wait for a failed write attempt
+		runtime.Gosched()
+	}
+	if len(first)+len(second) > 0 {
+		t.Fatal("command completed before the KV write was stored")
+	}
+	free.Store(1 << 40)
+	for _, ch := range []<-chan fsm.CommandResult{first, second} {
+		if res := <-ch; res.Err != nil {
+			t.Fatal(res.Err)
+		}
+	}
+	value, err := g.Get([]byte("k"))
+	if must(t, err); string(value) != "3" {
+		t.Errorf("Get(k) = %q, want 3", value)
+	}
+
+	free.Store(full) // Close does not wait for space; the write is in the log
+	third, err := g.prop.command(fsm.PutCommand([]KV{{Key: []byte("k"), Value: []byte("4")}}))
+	must(t, err)
+	n.close(g)
+	if res := <-third; res.Err == nil {
+		t.Error("KV write on a full disk succeeded, want an error")
+	}
+	free.Store(1 << 40)
+	g = n.open()
+	defer n.close(g)
+	if value, err := g.Get([]byte("k")); err != nil || string(value) != "4" {
+		t.Errorf("Get(k) after restart = %q, %v, want 4", value, err)
+	}
+}

@@ -1,0 +1,71 @@
+package store
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+)
+
+var errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the topic's groups are being changed; try again"}
+
+// markTries bounds how often MarkIfEmpty starts again because records arrived and were
+// settled in the meantime.
+const markTries = 16
+
+// Mark sets flags on a share group. Errors: CodeNotFound.
+func (g *Group) Mark(ctx context.Context, id GroupID, mark Mark) error {
+	_, err := g.do(ctx, fsm.MarkCommand(id, mark, nil))
+	return err
+}
+
+// MarkIfEmpty is Mark if the share group has no ready or in-flight records, and otherwise
+// returns CodePrecondition. The check is repeated when the command applies, so concurrent
+// publishes are seen.
+func (g *Group) MarkIfEmpty(ctx context.Context, id GroupID, mark Mark) error {
+	for range markTries {
+		sh := g.shareGroup(id)
+		if sh == nil {
+			return fsm.GroupNotFound(id)
+		}
+		var done <-chan fsm.CommandResult
+		err := error(errStopped)
+		sh.topic.shard.call(func() { done, err = sh.topic.shard.markIfEmpty(sh, mark) })
+		switch err {
+		case nil:
+			if _, err = result(ctx, done); kernel.CodeOf(err) != kernel.CodePrecondition {
+				return err
+			}
+		case errChanging: // a rewind may be in flight
+			if _, err = g.do(ctx, fsm.BarrierCommand()); err != nil {
+				return err
+			}
+		default:
+			return err
+		}
+	}
+	return fsm.ErrNotEmpty
+}
+
+// markIfEmpty proposes the mark if the group is empty and returns the result channel.
+func (s *shard) markIfEmpty(sh *shareGroup, mark Mark) (<-chan fsm.CommandResult, error) {
+	ends, empty := sh.emptyAt()
+	if !empty {
+		return nil, fsm.ErrNotEmpty
+	}
+	return s.prop.unlessChanging(0, fsm.MarkCommand(sh.ID, mark, ends), sh.topic.ID)
+}
+
+// emptyAt returns the end offsets at which the group is empty. It runs on the shard.
+func (s *shareGroup) emptyAt() ([]fsm.PartitionEnd, bool) {
+	if s.gone {
+		return nil, false
+	}
+	s.extend()
+	s.publish()
+	ends := make([]fsm.PartitionEnd, len(s.windows))
+	for i, w := range s.windows {
+		ends[i] = fsm.PartitionEnd{Partition: w.part.ID, Offset: w.known}
+	}
+	return ends, s.stat.ready.Load()+s.stat.held.Load() == 0
+}

@@ -1,0 +1,72 @@
+package store
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// NodeBudget divides the retention budget and the in-flight limit of a node among its durable
+// groups. The zero value is ready to use. It is safe for concurrent use.
+type NodeBudget struct {
+	leaders atomic.Int64 // groups that this node leads
+
+	mu   sync.Mutex
+	live map[*budget]int64 // live bytes in each group's segments
+}
+
+// inFlight returns one leader's part of limit.
+func (b *NodeBudget) inFlight(limit int64) int64 {
+	if b == nil {
+		return limit
+	}
+	return limit / max(b.leaders.Load(), 1)
+}
+
+// retention records a group's live bytes and returns its part of total. Groups that need less
+// than an equal part leave the rest to the others.
+func (b *NodeBudget) retention(group *budget, live, total int64) int64 {
+	if b == nil {
+		return total
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.live == nil {
+		b.live = map[*budget]int64{}
+	}
+	b.live[group] = live
+	var others []int64
+	for g, bytes := range b.live {
+		if g != group {
+			others = append(others, bytes)
+		}
+	}
+	slices.Sort(others)
+	for len(others) > 0 && others[0] < total/int64(len(others)+1) {
+		total, others = total-others[0], others[1:]
+	}
+	return total / int64(len(others)+1)
+}
+
+// leave releases the part of a closed group.
+func (b *NodeBudget) leave(group *budget) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.live, group)
+}
+
+// setLeading stores the term in which the group leads, or 0, and returns the previous value.
+func (g *Group) setLeading(term uint64) (before uint64) {
+	before = g.leading.Swap(term)
+	switch b := g.cfg.Budget; {
+	case b == nil:
+	case before == 0 && term != 0:
+		b.leaders.Add(1)
+	case before != 0 && term == 0:
+		b.leaders.Add(-1)
+	}
+	return before
+}

@@ -1,0 +1,182 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"path"
+
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// Open opens a durable group from its newest checkpoint. Later log entries are applied
+// in the background; see WaitReady.
+func Open(cfg Config) (*Group, error) {
+	g, store, meta, err := openState(cfg)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range g.shards {
+		s.lease = g.lease
+	}
+	g.drivers.start(g)
+	// Raft may call back before the proposer has the log, so the callbacks wait.
+	wired := make(chan struct{})
+	rg, err := raftgroup.Open(raftgroup.Config{
+		Group: cfg.WAL, NodeID: cfg.Raft.NodeID, Checkpoints: store,
+		Machine: deferredFSM{wired, g.fsm}, Restored: meta.Index,
+		Bootstrap: cfg.Raft.Bootstrap, Transport: cfg.Raft.Transport, Timing: cfg.Raft.Timing,
+		KeepBytes: cfg.Raft.KeepBytes, KeepPeers: cfg.Raft.KeepPeers, Logger: cfg.Logger,
+		OnLease: g.onLease, Mono: g.clock.mono,
+		Watch: func(l raftgroup.Leadership) {
+			<-wired
+			g.onLeadership(l)
+		},
+		OnFailure: g.fail,
+	})
+	if err != nil {
+		g.closing = func() error { return nil }
+		g.Close()
+		return nil, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+	}
+	g.prop.log, g.snapshots.Raft = rg, rg
+	g.fetcher.SetInstall(g.installer(rg))
+	g.raft.Store(rg)
+	g.closing = rg.Close
+	close(wired)
+	g.checkMembership()
+	return g, nil
+}
+
+// openState makes a group and loads its checkpoint. No goroutine runs yet, and
+// it has no log.
+func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
+	var none checkpoint.Meta
+	store, err := checkpoint.Open(cfg.FS, path.Join(cfg.Dir, "checkpoints"))
+	if err != nil {
+		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+	}
+	keys := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
+	meta, sv, kept, err := snapshot.Load(store, keys)
+	if err != nil {
+		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+	}
+	for _, cause := range store.Quarantined() {
+		cfg.Logger.Error().Err(cause).Msg("set a corrupt checkpoint aside; recovering from the previous one")
+	}
+	sole := cfg.Raft.Transport == nil || raftgroup.Sole(meta.Configuration, cfg.Raft.NodeID)
+	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Quarantined()) > 0, sole); err != nil {
+		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+	}
+	if err := keys.Sweep(snapshot.KVFiles(kept)); err != nil {
+		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+	}
+	g := newGroup(cfg)
+	g.keyed, g.sole = keys, sole
+	store.Attach(g.attached)
+	for _, s := range g.shards {
+		s.ahead = readAhead
+	}
+	// open opens the log as of the last manifest. The others are those of retained checkpoints.
+	open := func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
+		newest := kept[len(kept)-1]
+		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, SoleReplica: alone, Retained: kept[:len(kept)-1]}
+		return log.Open(cfg.FS, path.Join(cfg.Dir, "segments"), opts, newest)
+	}
+	records, err := open(sole, snapshot.Manifests(kept)...)
+	if err != nil {
+		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+	}
+	g.fsm.SetLog(records)
+	for _, missing := range records.Missing() {
+		text := "a segment file is missing or corrupt; its records cannot be read"
+		if !sole && cfg.Raft.Source != nil {
+			text = "a segment file is missing or corrupt; fetching it from another replica"
+		}
+		cfg.Logger.Error().Err(missing.Err).Str("segment", log.SegmentName(missing.ID)).Msg(text)
+	}
+	for _, id := range records.Repaired() {
+		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
+	}
+	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, g.fsm, &g.metrics.Repair, cfg.Logger)
+	g.fetcher.Peers = func() bool { return !g.alone() }
+	g.fetcher.IsLeader = func() bool { return g.leading.Load() != 0 }
+	g.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
+	g.snapshots = g.newSnapshotWriter(store, kept)
+	g.fsm.Attach(fsm.Storage{
+		Writer: g.snapshots, Keys: keys, Fetcher: g.fetcher, Logger: cfg.Logger,
+		OpenLog: func(m *log.Manifest) (*log.Log, error) { return open(false, m) }, // the leader has the segments
+	}, meta.Index)
+	for _, s := range g.shards {
+		s.fetcher = g.fetcher
+	}
+	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.snapshots.Full() }
+	g.disk.leads = func() bool { return g.leading.Load() != 0 }
+	g.disk.open(cfg, cfg.Dir, g.limits.DiskFloor)
+	g.budget.open(&cfg, g.limits.RetentionBudget)
+	g.prop.room, g.prop.flushLags = g.checkDisk, g.flushLags
+	if err := g.fsm.Load(sv); err != nil {
+		return nil, nil, none, fmt.Errorf("store: open group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, records.Close()))
+	}
+	return g, store, meta, nil
+}
+
+// checkLogContinues returns an error if the log does not continue from the checkpoint at
+// index or, on a single node, ends before it. It must run before the segments are
+// opened, which deletes those that the checkpoint does not name.
+func checkLogContinues(log *wal.Group, index uint64, corrupt, alone bool) error {
+	first, err := log.FirstIndex()
+	if err != nil {
+		return err
+	}
+	if first > index+1 || first == 0 && index == 0 && corrupt {
+		return fmt.Errorf("%w: the newest readable checkpoint is at %d, the log begins at %d", raftgroup.ErrCorrupt, index, first)
+	}
+	last, err := log.LastIndex()
+	if err != nil {
+		return err
+	}
+	if alone && last > 0 && last < index {
+		return fmt.Errorf("%w: the newest checkpoint is at %d, the log ends at %d", raftgroup.ErrCorrupt, index, last)
+	}
+	return nil
+}
+
+// checkDisk refuses publishes when the disk is low or flushes keep failing. Slow flushes
+// only delay publishers; see flushLags.
+func (g *Group) checkDisk() error {
+	if !g.disk.low.Load() && g.cfg.WAL.CheckSpace() != nil {
+		g.disk.check() // reserve the remaining log space for acks
+	}
+	if g.disk.refuses() {
+		g.metrics.Refused.Add(1)
+		return errLowDisk
+	}
+	if err := g.held(); err != nil {
+		return err
+	}
+	if g.snapshots.Failing() && g.snapshots.Behind() {
+		return errFlush
+	}
+	return nil
+}
+
+// flushLags reports whether publishers should wait for flushes to catch up.
+func (g *Group) flushLags() bool { return g.snapshots.Behind() && !g.snapshots.Failing() }
+
+// deferredFSM blocks calls until the group is fully constructed.
+type deferredFSM struct {
+	wired <-chan struct{}
+	*fsm.Machine
+}
+
+func (l deferredFSM) Apply(entries []raftgroup.Entry) {
+	<-l.wired
+	l.Machine.Apply(entries)
+}

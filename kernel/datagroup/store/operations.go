@@ -1,0 +1,184 @@
+package store
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+)
+
+// do logs a command and waits for its result; see changes for the topics argument. If
+// ctx ends, the outcome is unknown. Every command may be retried.
+func (g *Group) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (fsm.CommandResult, error) {
+	ch, err := g.prop.command(body, topics...)
+	if err != nil {
+		return fsm.CommandResult{}, err
+	}
+	return result(ctx, ch)
+}
+
+// result waits for the result of a command.
+func result(ctx context.Context, ch <-chan fsm.CommandResult) (fsm.CommandResult, error) {
+	select {
+	case res := <-ch:
+		return res, res.Err
+	case <-ctx.Done():
+		return fsm.CommandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
+	}
+}
+
+// SyncAcks waits until the consumer's earlier settlements are committed. A rejected record
+// that needs a dead letter is not waited for. If the consumer's term has ended, it returns
+// CodeUnavailable, because the settlements may have been dropped.
+func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
+	var committed <-chan fsm.CommandResult
+	err := error(errStopped)
+	s := m.shard
+	s.call(func() {
+		switch {
+		case m.share.gone:
+			err = nil // nothing can be redelivered
+		case m.share.consumers[m.id] != m:
+			err = errNotLeading
+		default:
+			s.collect()
+			committed, err = s.prop.commandIn(s.term, fsm.BarrierCommand())
+		}
+	})
+	if committed != nil {
+		_, err = result(ctx, committed)
+	}
+	return err
+}
+
+// Ends returns the end of each partition of a topic, nil if it is not there.
+func (g *Group) Ends(id kernel.TopicID) map[PartitionID]int64 {
+	ends := make(map[PartitionID]int64)
+	for _, p := range g.partitions(id) {
+		ends[p.ID] = p.Log.End()
+	}
+	return ends
+}
+
+// Length returns the number of offsets that the partitions of a topic retain.
+func (g *Group) Length(id kernel.TopicID) (n int64) {
+	for _, p := range g.partitions(id) {
+		n += p.Log.End() - p.Log.Start()
+	}
+	return n
+}
+
+// SizeOffsets returns, for each partition larger than keep bytes, the offset from which
+// it is within that size.
+func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int64, error) {
+	var cuts map[PartitionID]int64
+	for _, p := range g.partitions(id) {
+		if p.Log.Bytes() <= keep {
+			continue
+		}
+		cut, err := p.Log.SizeOffset(keep)
+		if err != nil {
+			return cuts, kernel.Errorf(kernel.CodeInternal, "topic", id.String(), "%v", err)
+		}
+		if cuts == nil {
+			cuts = make(map[PartitionID]int64)
+		}
+		cuts[p.ID] = cut
+	}
+	return cuts, nil
+}
+
+func (g *Group) partitions(id kernel.TopicID) []*fsm.Partition {
+	t := g.fsm.Topic(id)
+	if t == nil {
+		return nil
+	}
+	return g.fsm.PartitionsOf(t)
+}
+
+// PurgeBelow archives a group's ready records below the given offsets and returns their
+// number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound.
+func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionID]int64) (int64, error) {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return 0, fsm.GroupNotFound(id)
+	}
+	var n int64
+	var settling bool // possibly from an earlier purge that was not awaited
+	err := error(errStopped)
+	s := sh.topic.shard
+	s.call(func() {
+		if n, err = s.purgeBelow(sh, below); err != nil {
+			return
+		}
+		for _, w := range sh.windows {
+			settling = settling || w.AckFloor() < below[w.part.ID] && w.Settling() > 0
+		}
+	})
+	if err != nil || n == 0 && !settling {
+		return 0, err
+	}
+	if _, err := g.do(ctx, fsm.BarrierCommand()); err != nil { // ordered after the settlements
+		return 0, err
+	}
+	return n, nil
+}
+
+func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64, err error) {
+	if sh.gone {
+		return 0, fsm.GroupNotFound(sh.ID)
+	}
+	if s.term == 0 {
+		return 0, errNotLeading
+	}
+	behind := false
+	for _, w := range sh.windows {
+		behind = behind || w.AckFloor() < below[w.part.ID]
+	}
+	if !behind {
+		return 0, nil
+	}
+	s.activate(sh)
+	sh.extend()
+	for _, w := range sh.windows {
+		n += w.PurgeBelow(below[w.part.ID])
+	}
+	s.touch(sh)
+	s.collect()
+	return n, nil
+}
+
+// Progress is a share group's position in one partition.
+type Progress struct {
+	Partition  int32
+	Start, End int64 // of the partition: the first readable offset, the next to be given
+	Floor      int64 // everything below is settled
+	Unsettled  int64 // records not settled
+}
+
+// Progress asks the shard for a group's position in each partition. Errors:
+// CodeNotFound.
+func (g *Group) Progress(id GroupID) ([]Progress, error) {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return nil, fsm.GroupNotFound(id)
+	}
+	var list []Progress
+	err := error(fsm.GroupNotFound(id))
+	sh.topic.shard.call(func() {
+		if sh.gone {
+			return
+		}
+		err, list = nil, make([]Progress, 0, len(sh.windows))
+		for _, w := range sh.windows {
+			end := w.part.Log.End()
+			list = append(list, Progress{
+				Partition: w.part.Index, Start: w.part.Log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
+			})
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return list, nil
+}

@@ -1,0 +1,151 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// Partition reads one partition's log. Safe for concurrent use.
+type Partition struct{ p *partition }
+
+// PartitionOf opens the partition of a topic with that number in it, on any replica:
+// CodeNotFound.
+func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) {
+	if p := g.fsm.PartitionOf(id, index); p != nil {
+		return &Partition{partitionOf(p)}, nil
+	}
+	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "partition %d is not on this replica", index)
+}
+
+// PartitionUsage returns a partition's start offset and its size in bytes on this
+// replica, without allocating. ok is false if the partition does not exist.
+func (g *Group) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
+	return g.fsm.PartitionUsage(id, index)
+}
+
+// ID returns the partition's number.
+func (p *Partition) ID() PartitionID { return p.p.ID }
+
+// Bounds returns the first readable offset and the next offset to be given.
+func (p *Partition) Bounds() (start, end int64) { return p.p.Log.Start(), p.p.Log.End() }
+
+// Read appends whole stored batches to dst, beginning with the one that
+// contains offset, until maxBytes is reached; at least one batch if there is
+// any, even if larger. Nothing is appended at end. CodeOutOfRange,
+// CodeCorrupt, CodeDropped, CodeUnavailable (not at the moment).
+func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
+	dst, err := p.p.Log.Read(offset, maxBytes, dst)
+	return dst, p.translate(err)
+}
+
+// Index returns the partition's number in its topic.
+func (p *Partition) Index() int32 { return p.p.Index }
+
+// CheckCorrupt rereads offset and returns the corrupt range; ok is false if it is
+// readable.
+func (p *Partition) CheckCorrupt(offset int64) (d CorruptRange, ok bool) {
+	_, err := p.p.Log.Read(offset, 1, nil)
+	if err == nil {
+		return d, false
+	}
+	d.First, d.Alone, d.Permanent = offset, p.p.Log.SoleReplica() || p.puller().Lost(err), isPermanent(err)
+	d.Last, ok = badEnd(err, offset)
+	return d, ok
+}
+
+func (p *Partition) puller() *repair.Fetcher { return p.p.topic.shard.fetcher }
+
+// translate converts a log error to a kernel error.
+func (p *Partition) translate(err error) error {
+	if err == nil {
+		return nil
+	}
+	code := kernel.CodeInternal
+	switch {
+	case errors.Is(err, log.ErrOutOfRange):
+		code = kernel.CodeOutOfRange
+	case errors.Is(err, log.ErrDropped):
+		if code = kernel.CodeDropped; p.p.Replaced.Load() {
+			code = kernel.CodeUnavailable // the caller must look it up again
+		}
+	case errors.Is(err, log.ErrCorrupt):
+		code = kernel.CodeCorrupt
+		if p.puller().Repair(err) {
+			code = kernel.CodeUnavailable // it comes from another replica
+		}
+	case errors.Is(err, log.ErrMissing):
+		code = kernel.CodeUnavailable
+		p.puller().Prioritize()
+	}
+	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.ID), "%v", err)
+}
+
+// TimeOffset returns the first record with a timestamp of at least ts (ms), or the end
+// offset and -1. Unreadable records give Read's errors rather than being skipped.
+func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
+	offset, timestamp, err = p.p.Log.TimeOffset(ts)
+	return offset, timestamp, p.translate(err)
+}
+
+// Watch sends on ready (without blocking; give it capacity 1) as soon as end >
+// offset, the start moves or the partition is dropped, at once if there is
+// something to read already. cancel ends the watch.
+func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
+	p.p.Log.Watch(offset, ready)
+	return func() { p.p.Log.Unwatch(ready) }
+}
+
+// Offset resolves a position to an offset within the bounds. Its errors are those of
+// TimeOffset.
+func (p *Partition) Offset(to kernel.Position) (int64, error) {
+	start, end := p.Bounds()
+	switch to.Kind {
+	case kernel.AtEnd:
+		return end, nil
+	case kernel.AtLast:
+		return max(start, end-1), nil
+	case kernel.AtOffset:
+		return min(max(to.Value, start), end), nil
+	case kernel.AtTime:
+		offset, _, err := p.TimeOffset(to.Value)
+		return max(offset, start), err
+	case kernel.AtArrival:
+		b, err := p.p.Log.AppendBoundary(to.Value)
+		return b.Offset, p.translate(err)
+	}
+	return start, nil
+}
+
+// Cursor reads a partition record by record. It is not safe for concurrent use.
+type Cursor struct {
+	*log.Cursor
+	p *Partition
+}
+
+// Cursor returns a cursor at offset.
+func (p *Partition) Cursor(offset int64) Cursor {
+	c := Cursor{p.p.Log.Cursor(), p}
+	c.SeekTo(offset)
+	return c
+}
+
+// Next is log.Cursor.Next with the errors of Partition.Read.
+func (c Cursor) Next() (*kernel.View, error) {
+	v, err := c.Cursor.Next()
+	return v, c.p.translate(err)
+}
+
+// Trim asks the leader to delete the records below offset, which must not exceed the
+// end. It does not wait, and the request may be lost: repeat it until Bounds shows it.
+func (p *Partition) Trim(offset int64) {
+	s := p.p.topic.shard
+	s.ask(func() {
+		if s.term != 0 && len(p.p.topic.state.parts) > 0 {
+			s.trim(p.p, offset)
+		}
+	})
+}

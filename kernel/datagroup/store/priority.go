@@ -1,0 +1,124 @@
+package store
+
+import (
+	"errors"
+	"math"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// A priority queue is an ordinary log, so Kafka reads it in publish order. The leader
+// reads each record's priority header once and indexes it in the share group. The index is
+// not persisted: a new leader rebuilds it from the unsettled records, in steps, before it
+// delivers.
+
+const (
+	// rankBudget bounds the bytes that one group reads for its index per shard step. Each
+	// record counts rankOverhead more.
+	rankBudget   = 4 << 20
+	rankOverhead = 128
+
+	// highestNormal is the highest priority that a quorum queue treats as normal.
+	highestNormal = 4
+)
+
+// levelOf returns a record's priority level in a group.
+func (sh *shareGroup) levelOf(v *record.View) int {
+	value, _ := v.Header(kernel.HeaderPriority)
+	priority := parsePriority(value)
+	switch {
+	case !sh.limits.Quorum:
+		return priority
+	case priority > highestNormal:
+		return 1
+	}
+	return 0
+}
+
+// parsePriority parses a decimal number from 0 to 255. Anything else is priority 0.
+func parsePriority(value []byte) (n int) {
+	for _, c := range value {
+		if n = n*10 + int(c-'0'); c < '0' || c > '9' || n > math.MaxUint8 {
+			return 0
+		}
+	}
+	return n
+}
+
+// mayPrioritize reports whether unsettled records of a window can have priorities.
+func (sh *shareGroup) mayPrioritize(w *window) bool {
+	return sh.policy.Levels > 0 && w.part.Prioritized.Load() > w.AckFloor()
+}
+
+// rank extends a group's priority index within the step's budget, and queues the group
+// again if records remain.
+func (s *shard) rank(sh *shareGroup) (progressed bool) {
+	for _, w := range sh.windows {
+		if _, unranked := w.Unranked(); !unranked {
+			continue
+		}
+		progressed = true
+		s.rankBelow(sh, w, math.MaxInt64, rankBudget)
+		if _, unranked := w.Unranked(); unranked {
+			s.queue(sh)
+		}
+	}
+	return progressed
+}
+
+// rankBelow indexes a window's records below an offset, reading up to budget bytes.
+func (s *shard) rankBelow(sh *shareGroup, w *window, below int64, budget int) {
+	defer w.releasePeek()
+	for ; budget > 0; budget -= rankOverhead {
+		next, unranked := w.Unranked()
+		if !unranked || next >= below {
+			return
+		}
+		if w.peekCursor == nil {
+			w.peekCursor = w.part.Log.Cursor()
+		}
+		w.peekCursor.SeekTo(next)
+		switch v, err := w.peekCursor.Next(); {
+		case errors.Is(err, log.ErrMissing):
+			s.fetcher.Prioritize()
+			s.stall(sh)
+			return
+		case err != nil: // delivery retries or skips the records and reports the error
+			last, _ := badEnd(err, next)
+			for ; unranked && next <= last; next, unranked = w.Unranked() {
+				w.Rank(0)
+			}
+		case v == nil:
+			w.Hole(next, w.known-1)
+		case v.Offset > next:
+			w.Hole(next, v.Offset-1)
+		default:
+			w.Rank(sh.levelOf(v))
+			budget -= v.Size
+		}
+	}
+}
+
+// reacquire is sharegroup.Group.Reacquire. It first indexes the earlier records, which
+// would otherwise lose their priorities.
+func (s *shard) reacquire(sh *shareGroup, id sharegroup.ConsumerID, at kernel.RecordID) bool {
+	if w := sh.window(at.Partition); w != nil {
+		s.rankBelow(sh, w, at.Offset+1, math.MaxInt)
+	}
+	return sh.group.Reacquire(id, at.Partition, at.Offset)
+}
+
+// cursorFor returns the cursor that reaches an offset fastest. Weighted priorities
+// alternate between two places in the log, so they use two cursors.
+func (w *window) cursorFor(offset int64, alternating bool) *log.Cursor {
+	if alternating && w.cursor != nil && (offset < w.cursor.Offset() || offset > w.cursor.Offset()+pumpBudget) {
+		w.cursor, w.otherCursor = w.otherCursor, w.cursor
+	}
+	if w.cursor == nil {
+		w.cursor = w.part.Log.Cursor()
+	}
+	return w.cursor
+}

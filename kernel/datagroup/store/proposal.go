@@ -1,0 +1,321 @@
+package store
+
+import (
+	"encoding/binary"
+	"runtime"
+	"slices"
+	"sync"
+	"weak"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// pending is a publish awaiting its completion.
+type pending struct {
+	done  kernel.Completion
+	token uint64
+	batch int32 // index of its batch in the entry
+	delta int32 // index of its record in the batch
+}
+
+// proposal is an in-flight log entry with the callers that await its outcome.
+type proposal struct {
+	counter    uint64
+	term       uint64 // leadership that made its settlements
+	pend       []pending
+	commands   []chan<- fsm.CommandResult // in entry order, capacity 1; nil if not awaited
+	settles    []byte                     // its settlement sections, to repeat them
+	changes    []kernel.TopicID           // whose changes end with it
+	bytes      int64                      // held against the in-flight budget
+	guards     []guarded                  // amounts held against length limits
+	proposedAt int64                      // monotonic nanoseconds
+
+	// unknown is set when Raft cannot tell the outcome. Applying any entry of a term above
+	// suspect proves that this one was lost. deadline ends the wait, in nanoseconds.
+	unknown  bool
+	suspect  uint64
+	deadline int64
+	skipped  bool // an installed checkpoint may contain it
+
+	fsm.Outcome // set when it is resolved
+}
+
+// result returns the outcome of one publish.
+func (f *proposal) result(p *pending) kernel.Result {
+	if f.Err != nil {
+		return kernel.Result{Offset: -1, Err: f.Err}
+	}
+	switch {
+	case int(p.batch) < len(f.Results):
+	case f.Outdated:
+		return kernel.Result{Offset: -1, Err: errUnknown}
+	default:
+		return kernel.Result{Offset: -1}
+	}
+	r := f.Results[p.batch]
+	if r.Err != nil || r.Base < 0 {
+		return kernel.Result{Offset: -1, Err: r.Err}
+	}
+	return kernel.Result{Offset: r.Base + int64(p.delta)}
+}
+
+// reset empties the proposal, keeping slices of normal size.
+func (f *proposal) reset() {
+	const keep = 1 << 14
+	clear(f.pend) // lets go of the completions
+	clear(f.commands)
+	clear(f.Results)
+	clear(f.Answers)
+	clear(f.Puts)
+	old := *f
+	*f = proposal{commands: old.commands[:0], changes: old.changes[:0]}
+	f.Answers, f.Puts = old.Answers[:0], old.Puts[:0]
+	if cap(old.pend) <= keep {
+		f.pend = old.pend[:0]
+	}
+	if cap(old.settles) <= 4*keep {
+		f.settles = old.settles[:0]
+	}
+	if cap(old.Results) <= keep {
+		f.Results = old.Results[:0]
+	}
+}
+
+// TargetSet is a set of partitions that a record is written to once.
+type TargetSet struct {
+	parts   []PartitionID
+	ordered bool // a partition belongs to an ordered topic
+	// Guarded by the proposer's mutex.
+	tails []*tail
+	batch *batch // opened last for this set
+}
+
+// Partitions returns the partitions of the set. The caller does not change
+// the slice.
+func (s *TargetSet) Partitions() []PartitionID { return s.parts }
+
+// tail is a partition's newest batch in the open entry. A record may join only a batch
+// that is the newest in all its partitions, which preserves arrival order.
+type tail struct {
+	newest *batch
+	guards []*maxLengthGuard // length limits that reject publishes
+}
+
+// batch is one record batch of a pending entry.
+type batch struct {
+	builder  record.Builder
+	raw      []byte // a pre-encoded batch, if not empty
+	targets  []PartitionID
+	set      *TargetSet // whose records may join; nil for a ready batch
+	draft    *pendingEntry
+	index    int32                 // position in the entry
+	key      kernel.IdempotencyKey // idempotency key, if any
+	sequence int32                 // see session_order.go
+	kept     int                   // bytes it holds while it waits for reuse
+
+	attributes int16 // record.AttrExpiring and record.AttrPrioritized
+}
+
+// pendingEntry is a log entry being filled. The proposer owns it.
+type pendingEntry struct {
+	batches  []*batch
+	ordered  *batch // the newest batch of an ordered topic
+	trims    []byte // trim sections
+	settles  []byte // settlement sections
+	commands [][]byte
+	size     int  // bytes of the entry so far, roughly
+	urgent   bool // a caller is waiting for the commit
+	proposal *proposal
+}
+
+func (d *pendingEntry) empty() bool {
+	return len(d.batches) == 0 && len(d.trims) == 0 && len(d.settles) == 0 && len(d.commands) == 0
+}
+
+// open adds a batch for a set.
+func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
+	b.set, b.targets, b.draft, b.index = set, set.parts, d, int32(len(d.batches))
+	b.builder.Reset()
+	b.builder.SetAttributes(record.AttrBrokerEncoded)
+	b.attributes = 0
+	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
+	d.batches = append(d.batches, b)
+	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize)
+	set.batch = b
+	for _, t := range set.tails {
+		t.newest = b
+	}
+	return b
+}
+
+// joinable returns the batch of set that the next record may join, or nil.
+func (d *pendingEntry) joinable(set *TargetSet) *batch {
+	b := set.batch
+	if b == nil || b.set != set || b.draft != d || set.ordered && d.ordered != b {
+		return nil
+	}
+	for _, t := range set.tails {
+		if t.newest != b {
+			return nil
+		}
+	}
+	return b
+}
+
+// flag marks a batch that gets a record with its own expiry or a priority.
+func (b *batch) flag(r *kernel.Record) {
+	before := b.attributes
+	for i := range r.Headers {
+		switch h := &r.Headers[i]; {
+		case h.Key == kernel.HeaderExpiresAt:
+			b.attributes |= record.AttrExpiring
+		case h.Key == kernel.HeaderPriority && parsePriority(h.Value) > 0:
+			b.attributes |= record.AttrPrioritized
+		}
+	}
+	if b.attributes != before {
+		b.builder.SetAttributes(record.AttrBrokerEncoded | b.attributes)
+	}
+}
+
+// addCompletion registers a completion for a record of b.
+func (d *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *batch, delta int32) {
+	if done != nil {
+		d.proposal.pend = append(d.proposal.pend, pending{done, token, b.index, delta})
+	}
+}
+
+// encode makes the entry. The slice is new: the log keeps it.
+func (d *pendingEntry) encode(h entry.Header) []byte {
+	size := entry.HeaderSize + len(d.trims) + len(d.settles)
+	for _, b := range d.batches {
+		size += entry.BatchSectionSize(len(b.targets), b.size())
+		size += keySectionSize(&b.key)
+	}
+	for _, c := range d.commands {
+		size += 1 + 5 + len(c)
+	}
+	data := h.Append(make([]byte, 0, size))
+	for _, b := range d.batches {
+		if b.key.Session != "" {
+			data = entry.AppendOnceSection(data, &b.key)
+		}
+		if b.key.ID != (kernel.DedupID{}) {
+			data = entry.AppendIDSection(data, b.key.ID)
+		}
+		batch := b.bytes()
+		record.Stamp(batch, 0, b.sequence)
+		data = entry.AppendBatchSection(data, b.targets, batch)
+	}
+	data = append(data, d.trims...) // before any seeks in the settlements
+	data = append(data, d.settles...)
+	for _, c := range d.commands {
+		data = entry.AppendCommandSection(data, c)
+	}
+	return data
+}
+
+func (b *batch) size() int {
+	if len(b.raw) > 0 {
+		return len(b.raw)
+	}
+	return b.builder.Size()
+}
+
+func (b *batch) bytes() []byte {
+	if len(b.raw) > 0 {
+		return b.raw
+	}
+	return b.builder.Bytes()
+}
+
+// setTable interns target sets, so that publishers to the same partitions share batches.
+// Unreferenced sets are collected.
+type setTable struct {
+	mu   sync.RWMutex
+	sets map[string]weak.Pointer[TargetSet]
+	one  map[PartitionID]weak.Pointer[TargetSet]
+}
+
+// Targets returns the immutable, interned set of the partitions, for Append. Missing
+// partitions discard their records.
+func (g *Group) Targets(parts ...PartitionID) *TargetSet {
+	if len(parts) == 1 {
+		return g.sets.single(g, parts[0])
+	}
+	parts = slices.Clone(parts)
+	slices.Sort(parts)
+	parts = slices.Compact(parts)
+	key := make([]byte, 0, 8*len(parts))
+	for _, p := range parts {
+		key = binary.BigEndian.AppendUint64(key, uint64(p))
+	}
+	t := &g.sets
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sets[string(key)].Value(); s != nil {
+		return s
+	}
+	s := g.newSet(parts)
+	if t.sets == nil {
+		t.sets = make(map[string]weak.Pointer[TargetSet])
+	}
+	t.sets[string(key)] = weak.Make(s)
+	runtime.AddCleanup(s, t.cleanSet, string(key))
+	return s
+}
+
+// single is Targets of one partition.
+func (t *setTable) single(g *Group, id PartitionID) *TargetSet {
+	t.mu.RLock()
+	s := t.one[id].Value()
+	t.mu.RUnlock()
+	if s != nil {
+		return s
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.one[id].Value(); s != nil {
+		return s
+	}
+	s = g.newSet([]PartitionID{id})
+	if t.one == nil {
+		t.one = make(map[PartitionID]weak.Pointer[TargetSet])
+	}
+	t.one[id] = weak.Make(s)
+	runtime.AddCleanup(s, t.cleanOne, id)
+	return s
+}
+
+func (t *setTable) cleanSet(key string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.sets[key].Value() == nil { // else it was rebuilt
+		delete(t.sets, key)
+	}
+}
+
+func (t *setTable) cleanOne(id PartitionID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.one[id].Value() == nil {
+		delete(t.one, id)
+	}
+}
+
+func (g *Group) newSet(parts []PartitionID) *TargetSet {
+	s := &TargetSet{parts: parts, ordered: slices.ContainsFunc(parts, func(id PartitionID) bool {
+		p := g.partition(id)
+		return p != nil && p.topic.Ordered
+	})}
+	p := g.prop
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, id := range parts {
+		s.tails = append(s.tails, p.tailOf(id))
+	}
+	return s
+}

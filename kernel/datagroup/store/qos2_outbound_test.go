@@ -1,0 +1,132 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+)
+
+// TestAbandonedQoS2Deliveries checks that a QoS 2 delivery is dead-lettered or archived,
+// never redelivered, if its session ends or its packet ID is freed before PUBREC.
+// Deliveries without a packet ID are requeued.
+func TestAbandonedQoS2Deliveries(t *testing.T) {
+	for _, deadLetter := range []bool{false, true} {
+		for _, away := range []bool{false, true} { // away: no consumer is attached when the session ends
+			t.Run(fmt.Sprint("deadLetter=", deadLetter, ",away=", away), func(t *testing.T) {
+				n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{stopped: away}
+				n.onDeadLetters = dead.onDeadLetters
+				g := n.open()
+				defer func() { n.close(g) }()
+				part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.DeadLetter = deadLetter }))
+				publish(t, g, g.Targets(part), 0, 6)
+				to := newPinner()
+				m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+				m.Credit(5)
+				to.sink.wait(t, 5)
+				for i := range uint16(4) {
+					m.BindQoS2(pid(i), 0, int64(i))
+				}
+				to.waitPins(t, 4, 0)
+				m.AcceptQoS2(pid(0), 0, 0)
+				to.waitPins(t, 4, 1)
+				name := kernel.SessionName("/", "c")
+				must(t, completeQoS2(g, name, pid(1)))
+				m.Leave()
+				if away {
+					n.close(g)
+					g = n.open()
+				}
+				var other *sink
+				if !away {
+					other = newSink()
+					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
+					other.wait(t, 2)
+				}
+				must(t, g.ForgetSession(soon(t), name, 0))
+				if deadLetter {
+					dead.wait(t, "1 rejected", "2 rejected", "3 rejected")
+				}
+				for range 2 {
+					if !comesTrue(func() bool { return g.orphans() == 0 }) {
+						t.Fatal("timed out waiting for abandoned deliveries to be rejected")
+					}
+					if len(g.Sessions()) > 0 || len(g.QoS2Deliveries(name)) > 0 {
+						t.Fatalf("got sessions %q and QoS 2 deliveries %v, want none", g.Sessions(), g.QoS2Deliveries(name))
+					}
+					if away {
+						n.close(g)
+						g = n.open()
+					}
+				}
+				if other == nil {
+					other = newSink()
+					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
+				}
+				publish(t, g, g.Targets(part), 6, 7)
+				var packetIDs []uint64
+				for _, d := range other.wait(t, 3) {
+					packetIDs = append(packetIDs, d.packetID)
+				}
+				if !slices.Equal(packetIDs, []uint64{4, 5, 6}) {
+					t.Fatalf("other consumer got %v, want [4 5 6]", packetIDs)
+				}
+				barrier(t, g)
+				if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
+					t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
+				}
+			})
+		}
+	}
+}
+
+// TestAbandonedQoS2DeliveriesAfterFailover ends a session in the last entry of a term.
+// The next leader must reject the session's records before it delivers any.
+func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
+	s := newStepped(t)
+	part := s.topic(t, 1)[0]
+	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	for i := range uint64(2) {
+		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
+		s.commit(len(s.log.entries)-1, 1)
+	}
+	s.command(t, fsm.AppendQoS2Run(fsm.QoS2Command(nil), "s", 1, fsm.AppendBind(nil, pid(1), 0, id, part, 0)))
+	s.command(t, fsm.ForgetCommand("s", 0))
+	s.step()
+	w := s.shareGroup(id).window(0)
+	if w.Settled(0) || s.orphans() != 1 {
+		t.Fatal("abandoned delivery was settled before its rejection was committed")
+	}
+	s.onUnlead()
+	s.step()
+	s.log.term = 2
+	s.onLead(2)
+	to := newSink()
+	join(t, s.Group, id, kernel.ConsumerOptions{}, to).Credit(10)
+	s.step()
+	if got := to.wait(t, 1); got[0].packetID != 1 {
+		t.Fatalf("deliveries = %+v, want record 1 first", got)
+	}
+}
+
+// orphans counts the abandoned QoS 2 deliveries that are not yet rejected.
+func (g *Group) orphans() (n int) {
+	for _, name := range g.fsm.Sessions() {
+		if fsm.IsAbandonedName(name) {
+			n += len(g.QoS2Deliveries(name))
+		}
+	}
+	return n
+}
+
+// deliveriesOf returns a session's outbound QoS 2 deliveries by packet ID.
+func (g *Group) deliveriesOf(session string) map[uint16]*kernel.QoS2Delivery {
+	byID := make(map[uint16]*kernel.QoS2Delivery)
+	for _, d := range g.QoS2Deliveries(session) {
+		byID[d.PacketID] = &d
+	}
+	return byID
+}

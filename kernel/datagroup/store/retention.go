@@ -1,0 +1,441 @@
+package store
+
+import (
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// A topic without retention is trimmed immediately at these thresholds of settled
+// records or bytes, if it has few groups, and otherwise at the next tick.
+const (
+	trimRecords = 512
+	trimBytes   = 1 << 20
+	trimShares  = 8
+)
+
+// trimRetryTicks is the wait before repeating a trim whose entry may have been lost.
+const trimRetryTicks = 10
+
+// trimState is a shard's retention state for one partition.
+type trimState struct {
+	retention   kernel.Retention
+	asked       int64  // start that has been proposed
+	askedAt     uint64 // shard tick of that proposal
+	queued      bool   // queued for the next sweep
+	prioritized int64  // fsm.Partition.Prioritized as of the last event
+	expiring    int64  // Offset of the last fsm.EventExtended
+	age         ageSearch
+}
+
+// ageSearch remembers the last search for a partition's records that are older than its
+// retention, so that a tick rarely reads the index.
+type ageSearch struct {
+	log.AppendBoundary
+	cutoff int64 // the time searched for, in ms
+}
+
+// A search is repeated after a fraction of the retention age at the earliest, which limits the
+// number of trims.
+const (
+	ageSearchFraction    = 32
+	maxAgeSearchInterval = 5 * time.Minute // Kafka's log.retention.check.interval.ms
+)
+
+// olderThan returns an offset below which all records of p were appended at least age before
+// now (ms).
+func (a *ageSearch) olderThan(p *log.Partition, age time.Duration, now int64) int64 {
+	cutoff := now - age.Milliseconds() + 1
+	interval := min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
+	if cutoff < a.cutoff || cutoff > a.Next && cutoff-a.cutoff >= interval {
+		a.AppendBoundary, _ = p.AppendBoundary(cutoff) // an error only lowers it; the scrubber reports the cause
+		a.cutoff = cutoff
+	}
+	return a.Offset
+}
+
+// floorMoved notes that more of a partition may be deleted.
+func (s *shard) floorMoved(p *partition) {
+	c := &p.trim
+	if s.term == 0 || c.retention == (kernel.Retention{}) {
+		return
+	}
+	if c.retention.Delete && len(p.topic.state.shares) <= trimShares {
+		start := s.deletable(p)
+		if start-c.asked >= trimRecords || p.Log.Bytes() >= trimBytes {
+			s.trim(p, start)
+			return
+		}
+	}
+	s.queueTrim(p)
+}
+
+// queueTrim schedules a partition for the next sweep.
+func (s *shard) queueTrim(p *partition) {
+	if !p.trim.queued {
+		p.trim.queued = true
+		s.trims = append(s.trims, p)
+	}
+}
+
+func (s *shard) floorsMoved(t *topic) {
+	for _, p := range t.state.parts {
+		s.floorMoved(p)
+	}
+}
+
+// clearTrimQueue runs when a term ends, because a checkpoint may replace the partitions.
+func (s *shard) clearTrimQueue() {
+	for _, p := range s.trims {
+		p.trim.queued = false
+	}
+	clear(s.trims)
+	s.trims = s.trims[:0]
+}
+
+// sweep proposes all possible trims.
+func (s *shard) sweep() {
+	if s.term == 0 {
+		return
+	}
+	kept := s.trims[:0]
+	for _, p := range s.trims {
+		if len(p.topic.state.parts) > 0 { // else it was dropped, with the groups that held it back
+			s.trim(p, s.deletable(p))
+		}
+		if p.trim.queued = p.trim.asked > p.Log.Start() && len(p.topic.state.parts) > 0; p.trim.queued {
+			kept = append(kept, p)
+		}
+	}
+	clear(s.trims[len(kept):])
+	s.trims = kept
+	var usage *budgetUsage
+	if s.budget.over.Load() {
+		usage = &budgetUsage{segments: make(map[uint64]int64)}
+	}
+	for _, t := range s.topics {
+		for _, p := range t.state.parts {
+			r := &p.trim.retention
+			if p.Log.Start() == p.Log.End() {
+				continue
+			}
+			count := usage != nil && r.Evictable
+			if r.Age <= 0 && r.Bytes <= 0 && !count {
+				continue
+			}
+			start := s.deletable(p)
+			if s.trim(p, start); count {
+				_, owned := s.floors(p)
+				usage.add(p, max(start, p.trim.asked), owned)
+			}
+		}
+	}
+	s.evictable.Store(usage)
+}
+
+// deletable returns the offset below which retention allows deletion.
+func (s *shard) deletable(p *partition) int64 {
+	r := p.trim.retention
+	start, end := p.Log.Start(), p.Log.End()
+	old := start
+	if r.Age > 0 {
+		old = p.trim.age.olderThan(p.Log, r.Age, s.clock.wall())
+	}
+	bounded := r.Bytes > 0 && p.Log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
+	if !r.Delete && old <= start && !bounded {
+		return start // the usual case of the tick
+	}
+	used, owned := s.floors(p)
+	if bounded {
+		old = max(old, s.keepWithin(p, owned))
+	}
+	if r.Delete && used < math.MaxInt64 {
+		start = max(start, used)
+	}
+	return min(max(start, min(old, owned)), end)
+}
+
+// floors returns two lowest ack floors: that of the owner groups or, without owners, of
+// all groups; and that of the owners alone. Both are MaxInt64 without groups.
+func (s *shard) floors(p *partition) (used, owned int64) {
+	used, owned = math.MaxInt64, math.MaxInt64
+	for _, sh := range p.topic.state.shares {
+		w := sh.window(p.Index)
+		if w == nil {
+			continue
+		}
+		used = min(used, w.AckFloor())
+		if sh.owner {
+			owned = min(owned, w.AckFloor())
+		}
+	}
+	if owned < math.MaxInt64 {
+		used = owned
+	}
+	return used, owned
+}
+
+// trim proposes that a partition starts at start.
+func (s *shard) trim(p *partition, start int64) {
+	c := &p.trim
+	if start <= p.Log.Start() || start <= c.asked && s.ticks-c.askedAt < trimRetryTicks {
+		return
+	}
+	c.asked, c.askedAt = start, s.ticks
+	s.cuts = append(s.cuts, trimRequest{p, start})
+	s.queueTrim(p) // until the trim is applied
+}
+
+// trimmed marks trimmed records as settled.
+func (s *shard) trimmed(p *partition, start int64) {
+	for _, sh := range p.topic.state.shares {
+		if w := sh.window(p.Index); w != nil && w.AckFloor() < start {
+			if !sh.limits.Stream {
+				s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
+			}
+			w.TrimTo(start)
+			s.touch(sh)
+		}
+	}
+}
+
+// budget bounds the default replay history of all queues of a node: the settled
+// records of partitions whose retention is Evictable. Beyond it, those in the
+// oldest segments are deleted. No other record counts or is deleted. The leader
+// decides once a second and the shards propose the trims.
+type budget struct {
+	bytes  int64                           // of the whole node; 0 = no bound
+	shared *NodeBudget                     // may be nil
+	over   atomic.Bool                     // the whole log exceeds the group's part, so the shards measure their usage
+	cut    atomic.Pointer[map[uint64]bool] // segments whose evictable records are deleted
+}
+
+// The default budget is a share of the volume, with an upper bound.
+const (
+	budgetShare = 5        // a fifth
+	budgetMost  = 50 << 30 // bytes
+)
+
+// open derives the default budget from the size of the volume.
+func (b *budget) open(cfg *Config, bytes int64) {
+	b.shared = cfg.Budget
+	if b.bytes = bytes; bytes > 0 {
+		return
+	}
+	b.bytes = budgetMost
+	if size, err := cfg.FS.Capacity(cfg.Dir); err == nil {
+		b.bytes = min(budgetMost, size/budgetShare)
+	}
+}
+
+// update selects the segments to evict from. segments are ordered oldest first.
+func (b *budget) update(segments []log.SegmentStat, shards []*shard) {
+	var live int64
+	for _, st := range segments {
+		live += st.LiveBytes
+	}
+	limit := b.shared.retention(b, live, b.bytes)
+	b.over.Store(b.bytes > 0 && live > limit)
+	evictable, excess := make([]int64, len(segments)), -limit
+	for _, s := range shards {
+		if usage := s.evictable.Load(); usage != nil {
+			for i, st := range segments {
+				evictable[i] += usage.segments[st.ID]
+				excess += usage.segments[st.ID]
+			}
+		}
+	}
+	if !b.over.Load() || excess <= 0 {
+		b.cut.Store(nil)
+		return
+	}
+	cut := make(map[uint64]bool)
+	for i := 0; i < len(segments) && excess > 0; i++ {
+		cut[segments[i].ID] = true
+		excess -= evictable[i]
+	}
+	b.cut.Store(&cut)
+}
+
+// budgetUsage is the size in bytes of one shard's evictable records in segments.
+type budgetUsage struct {
+	segments map[uint64]int64 // by segment id
+}
+
+// add counts the records of p in [from, to).
+func (u *budgetUsage) add(p *partition, from, to int64) {
+	for id, bytes := range p.Log.SegmentBytes(from, to) {
+		u.segments[id] += bytes
+	}
+}
+
+// keepWithin returns the lowest start offset that satisfies the partition's size limit
+// and the node's budget.
+func (s *shard) keepWithin(p *partition, owned int64) int64 {
+	start := p.Log.Start()
+	if cut := s.budget.cut.Load(); cut != nil && p.trim.retention.Evictable {
+		start = max(start, p.Log.EndIn(*cut))
+	}
+	keep := p.trim.retention.Bytes
+	if keep <= 0 || p.Log.Bytes() <= keep {
+		return start
+	}
+	if keep == kernel.RetainNoBytes {
+		return p.Log.End()
+	}
+	if owned < p.Log.End() { // unsettled records do not count
+		keep += p.Log.BytesFrom(owned)
+	}
+	if at, err := p.Log.RetainedOffset(keep); err == nil { // unreadable records are deleted by age instead
+		start = max(start, at)
+	}
+	return start
+}
+
+// A leader decides trims from its shard's state. An in-flight change can invalidate that
+// decision: a new, rewound or newly owning group needs old records, and so does a longer
+// retention. The proposer therefore tracks such changes until the shard has seen them or
+// they fail, and proposes no trim of that topic meanwhile. One proposer orders all trims
+// and changes of a term, so replicas need no check.
+
+// changes counts the in-flight changes per topic. The proposer owns it.
+type changes map[kernel.TopicID]int
+
+func (c changes) begin(topics ...kernel.TopicID) {
+	for _, id := range topics {
+		c[id]++
+	}
+}
+
+func (c changes) end(id kernel.TopicID) {
+	if c[id]--; c[id] <= 0 {
+		delete(c, id)
+	}
+}
+
+// changed is called by a topic's shard when a change has been applied or has failed.
+func (p *proposer) changed(id kernel.TopicID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.changes.end(id)
+}
+
+// changed ends the changes of resolved proposals in their shards, which have already
+// received the events.
+func (g *Group) changed(flights []*proposal) {
+	for _, f := range flights {
+		for _, id := range f.changes {
+			t := g.topic(id)
+			if t == nil || !t.shard.ask(func() { t.shard.changed(id) }) {
+				g.prop.changed(id)
+			}
+		}
+	}
+}
+
+// changed ends a change. Trims of this step may have been decided before it came.
+func (s *shard) changed(id kernel.TopicID) {
+	s.commitTrims()
+	s.prop.changed(id)
+}
+
+// move proposes window seeks made in term and returns the result channel.
+func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-chan fsm.CommandResult, error) {
+	p.mu.Lock()
+	if p.stopped || p.term == 0 || p.term != term {
+		p.mu.Unlock()
+		return nil, errNotLeading
+	}
+	barrier := fsm.BarrierCommand()
+	d := p.entryFor(len(section) + len(barrier))
+	d.settles = append(d.settles, section...)
+	d.size += len(section)
+	ch := p.request(d, barrier, topic)
+	due := p.due()
+	p.mu.Unlock()
+	if due {
+		p.SendDue()
+	}
+	return ch, nil
+}
+
+// unlessChanging proposes a shard's command, or returns errChanging while changes of the
+// topic are in flight.
+func (p *proposer) unlessChanging(term uint64, body []byte, topic kernel.TopicID) (<-chan fsm.CommandResult, error) {
+	p.mu.Lock()
+	changing := p.changes[topic] > 0
+	p.mu.Unlock()
+	if changing { // otherwise the shard has seen all seeks, since only it makes them
+		return nil, errChanging
+	}
+	return p.commandIn(term, body)
+}
+
+// trimRequest is a trim to be logged.
+type trimRequest struct {
+	part  *partition
+	start int64
+}
+
+// trim proposes trims decided in term. It returns those whose topics are changing, which
+// must be decided again. It does not modify its argument.
+func (p *proposer) trim(term uint64, cuts []trimRequest) (left []trimRequest) {
+	p.mu.Lock()
+	if p.stopped || p.term == 0 || p.term != term {
+		p.mu.Unlock() // its leadership is over
+		return nil
+	}
+	d := p.entryFor(len(cuts) * entry.TrimSectionSize)
+	before := len(d.trims)
+	for _, c := range cuts {
+		if p.changes[c.part.topic.ID] > 0 {
+			left = append(left, c)
+			continue
+		}
+		d.trims = entry.AppendTrimSection(d.trims, c.part.ID, c.start)
+	}
+	d.size += len(d.trims) - before
+	p.leave(d)
+	return left
+}
+
+// retry adds a rejected proposal's settlements to the open entry. Trims are dropped,
+// because changes may have overtaken them.
+func (p *proposer) retry(f *proposal) {
+	d := p.entryFor(len(f.settles))
+	d.settles = append(d.settles, f.settles...)
+	d.size += len(f.settles)
+	d.proposal.changes = append(d.proposal.changes, f.changes...) // seeks are settlements
+	f.changes = f.changes[:0]
+}
+
+// belowEnd reports whether a new group may start before the log end.
+func belowEnd(s *GroupSpec) bool {
+	return s.FromStart && s.Start.Kind == 0 || s.Start.Kind != 0 && s.Start.Kind != kernel.AtEnd
+}
+
+// changedTopics lists the topics that a new group changes.
+func changedTopics(s *GroupSpec) []kernel.TopicID {
+	if !belowEnd(s) {
+		return nil // any trim is below its start
+	}
+	return []kernel.TopicID{s.Topic}
+}
+
+// commitTrims proposes the trims of this step.
+func (s *shard) commitTrims() {
+	if len(s.cuts) == 0 {
+		return
+	}
+	for _, c := range s.prop.trim(s.term, s.cuts) {
+		c.part.trim.asked = 0
+		s.queueTrim(c.part)
+	}
+	clear(s.cuts)
+	s.cuts = s.cuts[:0]
+}

@@ -1,0 +1,188 @@
+package store
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/sharegroup"
+)
+
+// Rewind durably moves a group in every partition. Earlier records become settled, later
+// ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
+// deliveries are ignored. Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
+func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) error {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return fsm.GroupNotFound(id)
+	}
+	offsets, err := g.positions(sh.topic, to)
+	if err != nil {
+		return err
+	}
+	return g.seek(ctx, sh, offsets)
+}
+
+// RewindPartitions is Rewind for the given partitions only. Offsets are clamped to the
+// bounds of the log.
+func (g *Group) RewindPartitions(ctx context.Context, id GroupID, offsets map[int32]int64) error {
+	sh := g.shareGroup(id)
+	if sh == nil {
+		return fsm.GroupNotFound(id)
+	}
+	return g.seek(ctx, sh, offsets)
+}
+
+func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int64) error {
+	s := sh.topic.shard
+	var want []uint64
+	var moved <-chan fsm.CommandResult
+	err := error(errStopped)
+	s.call(func() { want, moved, err = s.rewind(sh, offsets) })
+	if err != nil {
+		return err
+	}
+	if _, err := result(ctx, moved); err != nil {
+		return err
+	}
+	err = errStopped
+	s.call(func() {
+		err = nil
+		for i, w := range sh.windows {
+			if i < len(want) && w.seeks < want[i] {
+				err = kernel.Errorf(kernel.CodeUnavailable, "group", sh.Address().Group, "the group was rewound concurrently; try again")
+			}
+		}
+	})
+	return err
+}
+
+// positions resolves a position to an offset per partition.
+func (g *Group) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
+	parts := g.fsm.PartitionsOf(&t.Topic)
+	out := make(map[int32]int64, len(parts))
+	for _, p := range parts {
+		at, err := (&Partition{partitionOf(p)}).Offset(to)
+		if err != nil {
+			return nil, err
+		}
+		out[p.Index] = at
+	}
+	return out, nil
+}
+
+// rewind proposes seeks after all pending settlements and returns each window's expected
+// seek count.
+func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved <-chan fsm.CommandResult, err error) {
+	if sh.gone {
+		return nil, nil, fsm.GroupNotFound(sh.ID)
+	}
+	if s.term == 0 {
+		return nil, nil, errNotLeading
+	}
+	s.activate(sh)
+	sh.extend()
+	s.touch(sh)
+	s.collect()
+	var section []byte
+	for _, w := range sh.windows {
+		at, ok := to[w.part.Index]
+		if !ok {
+			want = append(want, 0)
+			continue
+		}
+		want = append(want, w.seeks+1)
+		at = min(at, w.known)
+		st, err := w.SeekTo(max(at, w.part.Log.Start(), w.part.trim.asked)) // a proposed trim applies first
+		if err != nil {
+			return nil, nil, errNotLeading
+		}
+		s.encoded = st.AppendTo(s.encoded[:0])
+		section = entry.AppendSettlementSection(section, sh.ID, w.part.ID, s.encoded)
+	}
+	if section == nil {
+		return nil, nil, kernel.Errorf(kernel.CodeNotFound, "group", sh.Address().Group, "the group has none of these partitions")
+	}
+	moved, err = s.prop.move(s.term, section, sh.topic.ID)
+	return want, moved, err
+}
+
+// onSeek updates a window after an applied seek.
+func (w *window) onSeek() {
+	w.seeks++
+	w.head, w.sizes, w.bad, w.reservedTo = headMemo{}, nil, nil, 0
+}
+
+// staleDeliveries counts a consumer's unacked deliveries from before a rewind. If a
+// record was redelivered since, its first ack belongs to the older delivery.
+type staleDeliveries map[kernel.RecordID]uint32
+
+// markStale records all unacked deliveries before a rewind, so that a late ack cannot
+// settle a redelivery of the same offset.
+func (sh *shareGroup) markStale(w *window) {
+	at := kernel.RecordID{Partition: w.part.Index}
+	var held []int64
+	for id := range sh.consumers {
+		if held = w.HeldBy(held[:0], id); len(held) == 0 {
+			continue
+		}
+		if sh.stale == nil {
+			sh.stale = make(map[sharegroup.ConsumerID]staleDeliveries)
+		}
+		g := sh.stale[id]
+		if g == nil {
+			g = make(staleDeliveries, len(held))
+			sh.stale[id] = g
+		}
+		for _, at.Offset = range held {
+			g[at]++
+		}
+	}
+}
+
+// filterAcks consumes one stale delivery per acked record and calls rest with the
+// remaining ranges. Its cost is linear in the smaller of the range and the set.
+func (g staleDeliveries) filterAcks(a *ack, rest func(*ack)) {
+	var gone []int64
+	at := kernel.RecordID{Partition: a.partition}
+	if a.last-a.first < int64(len(g)) {
+		for at.Offset = a.first; at.Offset <= a.last; at.Offset++ {
+			if g[at] > 0 {
+				gone = append(gone, at.Offset)
+			}
+		}
+	} else {
+		for p := range g {
+			if p.Partition == a.partition && a.first <= p.Offset && p.Offset <= a.last {
+				gone = append(gone, p.Offset)
+			}
+		}
+		slices.Sort(gone)
+	}
+	part := *a
+	for _, at.Offset = range gone {
+		if g[at]--; g[at] == 0 {
+			delete(g, at)
+		}
+		if part.last = at.Offset - 1; part.first <= part.last {
+			rest(&part)
+		}
+		part.first = at.Offset + 1
+	}
+	if part.last = a.last; part.first <= part.last {
+		rest(&part)
+	}
+}
+
+// takeStale consumes a stale delivery of the record and reports whether there was one.
+func (sh *shareGroup) takeStale(m *Consumer, partition int32, offset int64) bool {
+	g := sh.stale[m.id]
+	if len(g) == 0 {
+		return false
+	}
+	old := true
+	g.filterAcks(&ack{first: offset, last: offset, partition: partition}, func(*ack) { old = false })
+	return old
+}

@@ -1,0 +1,162 @@
+package store
+
+import (
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+const (
+	scrubDelay = time.Minute // delay from startup to the first pass
+	scrubTries = 3           // read attempts, one second apart
+	scrubRetry = time.Second
+)
+
+// errScrubStopped ends a pass when the group stops.
+var errScrubStopped = errors.New("store: the scrub has been stopped")
+
+// scrubber periodically reads all segments at a limited rate to detect corruption early.
+// It changes nothing and runs on one goroutine.
+type scrubber struct {
+	log     func() *log.Log
+	part    func(PartitionID) *partition
+	tell    func(*partition, CorruptRange)
+	repair  func(id uint64, cause error) bool // returns false if no peer has the segment
+	rate    int64                             // bytes a second
+	sleep   func(time.Duration) bool          // false: the group stops
+	metrics *Metrics
+	logger  zerolog.Logger
+}
+
+func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
+	s := &scrubber{part: g.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
+	s.log = func() *log.Log { // installing a checkpoint replaces the log
+		g.fsm.Lock()
+		defer g.fsm.Unlock()
+		return g.fsm.Log()
+	}
+	s.repair = g.fetcher.RepairSegment
+	s.tell = func(p *partition, bad CorruptRange) {
+		if g.cfg.OnCorruption != nil {
+			g.cfg.OnCorruption(p.topic.ID, p.Index, bad)
+		}
+	}
+	return s
+}
+
+// run starts a pass at each interval until the group stops.
+func (s *scrubber) run(every time.Duration) {
+	if every <= 0 {
+		return
+	}
+	for wait := min(scrubDelay, every); s.sleep(wait); {
+		begin := time.Now()
+		if s.pass() != nil {
+			return
+		}
+		wait = max(every-time.Since(begin), scrubRetry)
+	}
+}
+
+// pass reads all segments, starting at a random one so that a frequently restarted node
+// covers them all. Its only error is errScrubStopped.
+func (s *scrubber) pass() error {
+	records := s.log()
+	list := records.Segments()
+	first, corrupt := 0, int64(0)
+	if len(list) > 0 {
+		first = rand.IntN(len(list))
+	}
+	for i := range list {
+		st := list[(first+i)%len(list)]
+		if st.Missing {
+			corrupt++ // already logged at startup
+			continue
+		}
+		bad, err := s.segment(records, st.ID)
+		if err != nil {
+			return err
+		}
+		if bad {
+			corrupt++
+			s.metrics.ScrubCorrupt.Store(max(corrupt, s.metrics.ScrubCorrupt.Load()))
+		}
+	}
+	s.metrics.ScrubCorrupt.Store(corrupt)
+	s.metrics.ScrubPasses.Add(1)
+	return nil
+}
+
+// segment verifies a segment and, if it is corrupt, finds the affected ranges.
+func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
+	err = records.CheckPaced(id, s.pace)
+	switch {
+	case err == nil:
+		return false, nil
+	case errors.Is(err, errScrubStopped):
+		return false, errScrubStopped
+	case errors.Is(err, fs.ErrNotExist): // compacted or deleted
+		return false, nil
+	}
+	s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("scrub found a corrupt segment; check the disk")
+	if s.repair(id, err) {
+		return true, nil // it comes from another replica
+	}
+	for _, held := range records.Extents(id) {
+		p := s.part(PartitionID(held.Partition.ID()))
+		if p == nil {
+			continue
+		}
+		var list []CorruptRange
+		err := held.FindCorruption(s.pace, func(d *log.CorruptionError) {
+			list = append(list, CorruptRange{d.First, d.Last, d.Permanent, held.Partition.SoleReplica()})
+		})
+		if errors.Is(err, errScrubStopped) {
+			return true, err
+		} else if err != nil {
+			s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("failed to read a corrupt segment; the affected offsets are unknown")
+		}
+		for _, d := range list {
+			if d, err = s.confirm(p, d); err != nil {
+				return true, err
+			}
+			if d.First <= d.Last {
+				s.tell(p, d)
+			}
+		}
+	}
+	return true, nil
+}
+
+// confirm retries an unreadable range, because I/O errors can be transient. It returns
+// an empty range on success.
+func (s *scrubber) confirm(p *partition, d CorruptRange) (CorruptRange, error) {
+	for range scrubTries - 1 {
+		if d.Permanent {
+			return d, nil
+		}
+		if !s.sleep(scrubRetry) {
+			return d, errScrubStopped
+		}
+		again, ok := (&Partition{p}).CheckCorrupt(d.First)
+		if !ok {
+			return CorruptRange{First: 0, Last: -1}, nil
+		}
+		d = again
+	}
+	return d, nil
+}
+
+// pace waits after n bytes.
+func (s *scrubber) pace(n int) error {
+	s.metrics.ScrubBytes.Add(uint64(n))
+	if !s.sleep(time.Duration(int64(n) * int64(time.Second) / s.rate)) {
+		return errScrubStopped
+	}
+	return nil
+}

@@ -1,0 +1,102 @@
+package store
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+)
+
+// scrubbed is a group with three segments whose scrubber the test runs manually.
+type scrubbed struct {
+	g     *Group
+	fs    *vfstest.Fault
+	mu    sync.Mutex
+	found []CorruptRange
+	slept time.Duration
+}
+
+func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
+	s = &scrubbed{fs: vfstest.NewFault(vfstest.NewMem())}
+	n = newNode(t, s.fs, "data")
+	n.limits.FlushBytes = 8 << 10
+	n.onCorruption = func(id kernel.TopicID, partition int32, bad CorruptRange) {
+		if id != topicN(1) || partition != 0 {
+			t.Errorf("corruption reported for topic %v, partition %d, want topic 1, partition 0", id, partition)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.found = append(s.found, bad)
+	}
+	s.g = n.open()
+	parts, _ := queue(t, s.g, 1, 1, kernel.RetainDay)
+	fillSegments(t, s.g, s.g.Targets(parts...), 3)
+	return s, n, newScrubber(s.g, func(d time.Duration) bool { s.slept += d; return true })
+}
+
+// TestScrubFindsCorruption checks that the scrubber reports only corrupt ranges and
+// respects its rate limit.
+func TestScrubFindsCorruption(t *testing.T) {
+	s, n, scrub := newScrubbed(t)
+	defer n.close(s.g)
+	scrub.rate = 1 << 10
+	must(t, scrub.pass())
+	m := s.g.Metrics()
+	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubCorrupt.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
+		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least 20 KiB at 1 KiB/s", s.found, m.ScrubCorrupt.Load(), read, s.slept)
+	}
+	id := s.g.fsm.Log().Segments()[1].ID
+	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))
+	must(t, err)
+	_, err = f.WriteAt([]byte{0xff, 0xff}, 300)
+	must(t, errors.Join(err, f.Close()))
+	must(t, scrub.pass())
+	held := s.g.fsm.Log().Extents(id)[0]
+	if len(s.found) != 1 || m.ScrubCorrupt.Load() != 1 || m.ScrubPasses.Load() != 2 {
+		t.Fatalf("got reports %v and %d corrupt segments, want one of each after 2 passes", s.found, m.ScrubCorrupt.Load())
+	}
+	if d := s.found[0]; !d.Permanent || !d.Alone || d.First < held.Base || d.Last >= held.End || d.Last < d.First {
+		t.Errorf("report = %+v, want permanent corruption with no other copy within %d to %d", d, held.Base, held.End)
+	}
+}
+
+// TestScrubRetriesReads checks that a transient read error is not reported as
+// corruption.
+func TestScrubRetriesReads(t *testing.T) {
+	s, n, scrub := newScrubbed(t)
+	defer n.close(s.g)
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", After: 6, Times: 2, Err: errors.New("injected read error")})
+	must(t, scrub.pass())
+	must(t, scrub.pass())
+	if len(s.found) > 0 {
+		t.Errorf("reports after transient errors = %v, want none", s.found)
+	}
+	s.fs.Clear()
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: log.SegmentName(s.g.fsm.Log().Segments()[0].ID), Err: errors.New("injected read error")})
+	must(t, scrub.pass())
+	if len(s.found) == 0 || s.found[0].Permanent {
+		t.Errorf("reports after repeated errors = %v, want a non-permanent one", s.found)
+	}
+}
+
+// TestScrubStops checks that Close interrupts a scrub pass.
+func TestScrubStops(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.limits.FlushBytes, n.limits.ScrubEvery, n.limits.ScrubRate = 8<<10, time.Millisecond, 1
+	g := n.open()
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	fillSegments(t, g, g.Targets(parts...), 2)
+	tick := time.NewTicker(time.Millisecond)
+	defer tick.Stop()
+	for ctx := soon(t); g.Metrics().ScrubBytes.Load() == 0; <-tick.C { // at 1 byte/s the pass then takes hours
+		must(t, ctx.Err())
+	}
+	n.close(g)
+	if n := g.Metrics().ScrubPasses.Load(); n > 1 {
+		t.Errorf("scrub passes = %d, want at most 1", n)
+	}
+}

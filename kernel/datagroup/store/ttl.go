@@ -1,0 +1,278 @@
+package store
+
+import (
+	"container/heap"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// never is an infinitely distant time in milliseconds.
+const never = math.MaxInt64
+
+// expireSteps bounds how many records of one window are examined in one step of
+// the shard.
+const expireSteps = 256
+
+// expireHead expires records at the head of a window and returns the next expiry time.
+// Records behind the head wait until they reach it. A priority queue has two heads: its
+// oldest record and the one that is delivered next.
+func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
+	if !sh.mayExpire(w) {
+		return never
+	}
+	reach := int64(sharegroup.MaxOffset)
+	if w.reservedTo > w.Unread() {
+		reach = w.Unread() // members are about to get the others
+	}
+	defer w.releasePeek()
+	for range expireSteps {
+		head, ok := w.Peek()
+		if !ok || head >= reach {
+			return never
+		}
+		due = never
+		below := head + 1
+		if ttl, end := sh.ttlAt(w, head); ttl >= 0 {
+			due = w.part.Arrivals.At(head) + ttl.Milliseconds()
+			below = max(below, min(w.part.Arrivals.Before(now-ttl.Milliseconds()), end, reach))
+		}
+		if due > now && head < w.part.trim.expiring {
+			due = min(due, w.expiry(head, &w.head))
+		}
+		var n int64
+		if due <= now {
+			n = w.EvictOldest(below, sh.deadLetterCapacity(), sharegroup.Expired)
+		} else if at := w.nextExpiry(head, reach); at <= now {
+			n = w.EvictHead(min(1, sh.deadLetterCapacity()), sharegroup.Expired)
+		} else {
+			return min(due, at)
+		}
+		if n == 0 {
+			return never // resumes when dead letters have drained
+		}
+		s.countDead(sh, kernel.DiscardExpired, n)
+	}
+	return now // continues in the next step
+}
+
+// nextExpiry returns the per-message expiry time of the record that is delivered next,
+// unless that is the oldest or is not below reach.
+func (w *window) nextExpiry(oldest, reach int64) int64 {
+	if next, ok := w.Head(); ok && next != oldest && next < min(reach, w.part.trim.expiring) {
+		return w.expiry(next, &w.priorityHead)
+	}
+	return never
+}
+
+// expiry returns a record's per-message expiry time.
+func (w *window) expiry(offset int64, memo *headMemo) int64 {
+	if memo.offset == offset && memo.expires != 0 {
+		return memo.expires
+	}
+	v := w.peek(offset)
+	if v == nil {
+		return never // delivery reports the error
+	}
+	*memo = headMemo{offset, expiryOf(v)}
+	return memo.expires
+}
+
+// headMemo remembers the expiry of a record at the head.
+type headMemo struct {
+	offset  int64
+	expires int64 // 0 is not known
+}
+
+// peek reads a record, nil if it is not there or cannot be read now. The view is
+// valid until the next peek.
+func (w *window) peek(offset int64) *record.View {
+	if w.peekCursor == nil {
+		w.peekCursor = w.part.Log.Cursor()
+	}
+	w.peekCursor.SeekTo(offset)
+	v, err := w.peekCursor.Next()
+	if err != nil || v == nil || v.Offset != offset {
+		return nil
+	}
+	return v
+}
+
+// releasePeek frees the peek buffer.
+func (w *window) releasePeek() {
+	if w.peekCursor != nil {
+		w.peekCursor.Release()
+	}
+}
+
+// expiryOf returns the expiry time in a record's header.
+func expiryOf(v *record.View) int64 {
+	if !v.IsBrokerEncoded() || v.HeaderCount() == 0 {
+		return never
+	}
+	value, ok := v.Header(kernel.HeaderExpiresAt)
+	if !ok {
+		return never
+	}
+	at, err := strconv.ParseInt(string(value), 10, 64)
+	if err != nil {
+		return never
+	}
+	return max(at, 1)
+}
+
+// reserveForWaiting exempts new records from expiry as far as waiting consumers have
+// credit. They are delivered once the delivery mark commits.
+func (s *shard) reserveForWaiting(sh *shareGroup, w *window, end int64) {
+	if sh.group.Demand() == 0 {
+		return
+	}
+	if sh.group.Ready() > 0 {
+		s.expireHead(sh, w, s.clock.wall()) // they use up no credit
+	}
+	if spare := sh.group.Demand() - sh.group.Ready(); spare > 0 {
+		w.reservedTo = max(w.reservedTo, min(end, w.known+spare))
+	}
+}
+
+// ageLimit holds the offsets by which read detects expired records.
+type ageLimit struct {
+	share      *shareGroup
+	window     *window
+	now        int64
+	end        int64 // below is valid for records up to here, which have the same TTL
+	below      int64 // records below it have expired
+	reservedTo int64 // records below it are delivered regardless
+}
+
+func (s *shard) ageLimit(sh *shareGroup, w *window, r *sharegroup.Run) (l ageLimit) {
+	l.share, l.window = sh, w
+	if r.Acquired == 1 {
+		l.reservedTo = w.reservedTo
+	}
+	return l
+}
+
+// expired reports whether a record has expired.
+func (l *ageLimit) expired(s *shard, v *record.View) bool {
+	if v.Offset < l.reservedTo || l.share.limits.Stream {
+		return false
+	}
+	if v.Offset >= l.end {
+		ttl, end := l.share.ttlAt(l.window, v.Offset)
+		l.below, l.end = 0, end
+		if ttl >= 0 {
+			l.now = s.clock.wall()
+			l.below = l.window.part.Arrivals.Before(l.now - ttl.Milliseconds())
+		}
+	}
+	if v.Offset < l.below {
+		return true
+	}
+	at := expiryOf(v)
+	if at == never {
+		return false
+	}
+	if l.now == 0 {
+		l.now = s.clock.wall()
+	}
+	return l.now >= at
+}
+
+// dueHeap is the shares with something to expire, soonest first.
+type dueHeap struct{ list []*shareGroup }
+
+// Len, Less, Swap, Push and Pop are heap.Interface.
+func (h *dueHeap) Len() int           { return len(h.list) }
+func (h *dueHeap) Less(i, j int) bool { return h.list[i].due < h.list[j].due }
+func (h *dueHeap) Swap(i, j int) {
+	h.list[i], h.list[j] = h.list[j], h.list[i]
+	h.list[i].dueAt, h.list[j].dueAt = i+1, j+1
+}
+func (h *dueHeap) Push(x any) {
+	sh := x.(*shareGroup)
+	h.list = append(h.list, sh)
+	sh.dueAt = len(h.list)
+}
+func (h *dueHeap) Pop() any {
+	n := len(h.list) - 1
+	sh := h.list[n]
+	h.list[n] = nil
+	h.list = h.list[:n]
+	sh.dueAt = 0
+	return sh
+}
+
+// set says when a share is due, in milliseconds of the shard's clock.
+func (h *dueHeap) set(sh *shareGroup, due int64) {
+	switch {
+	case due == never:
+		h.remove(sh)
+	case sh.dueAt == 0:
+		sh.due = due
+		heap.Push(h, sh)
+	case sh.due != due:
+		sh.due = due
+		heap.Fix(h, sh.dueAt-1)
+	}
+}
+
+func (h *dueHeap) remove(sh *shareGroup) {
+	if sh.dueAt > 0 {
+		heap.Remove(h, sh.dueAt-1)
+	}
+}
+
+// expireDue enforces the limits of groups whose deadline passed and reports whether
+// there were any.
+func (s *shard) expireDue() bool {
+	if len(s.dues.list) == 0 {
+		return false
+	}
+	now, any := s.clock.wall(), false
+	for len(s.dues.list) > 0 && s.dues.list[0].due <= now {
+		sh := s.dues.list[0]
+		s.dues.remove(sh)
+		s.touch(sh)
+		any = true
+	}
+	return any
+}
+
+// nextDue returns the time until the next expiry.
+func (s *shard) nextDue() (wait time.Duration, ok bool) {
+	if len(s.dues.list) == 0 {
+		return 0, false
+	}
+	ms := max(s.dues.list[0].due-s.clock.wall(), 0)
+	return time.Duration(min(ms, time.Hour.Milliseconds())) * time.Millisecond, true // a distant time would overflow
+}
+
+// ttlAt returns the group's TTL for the records from offset up to end; it is
+// negative if they have none.
+func (sh *shareGroup) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
+	for _, s := range sh.earlierTTLs {
+		if s.Partition == w.part.ID && offset < s.End {
+			return s.TTL, s.End
+		}
+	}
+	return sh.limits.MessageTTL, math.MaxInt64
+}
+
+// mayExpire reports whether unsettled records of a window can have a TTL, the
+// group's or their own.
+func (sh *shareGroup) mayExpire(w *window) bool {
+	if sh.limits.Stream {
+		return false
+	}
+	for _, s := range sh.earlierTTLs {
+		if s.Partition == w.part.ID && s.TTL >= 0 && s.End > w.AckFloor() {
+			return true
+		}
+	}
+	return sh.limits.MessageTTL >= 0 || w.part.trim.expiring > w.AckFloor()
+}

@@ -1,0 +1,167 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// wmember is a simulated consumer that rejoins its group on the leader after a
+// disconnect.
+type wmember struct {
+	wconn
+	group *wgroup
+	m     *Consumer
+	sh    *shareGroup
+	auto  bool
+	ended bool
+	held  []wheld
+	term  uint64
+}
+
+func (w *world) subscribe(g *wgroup, auto bool) *wmember {
+	s := &wmember{wconn: wconn{w: w}, group: g, auto: auto}
+	w.clients = append(w.clients, s)
+	return s
+}
+
+// at returns the connected process, or nil.
+func (s *wmember) at() *wlife { return s.life }
+
+// leave disconnects. The node requeues unacked deliveries if it is still running.
+func (s *wmember) leave() {
+	s.ended = true
+	for i := range s.held {
+		s.group.release(s, &s.held[i])
+	}
+	s.held = nil
+	m, life := s.m, s.life
+	s.m, s.life = nil, nil
+	if m != nil && !life.gone && life.left == nil {
+		m.Leave()
+	}
+}
+
+func (s *wmember) act() {
+	if s.m == nil || s.life == nil {
+		s.join()
+		return
+	}
+	switch n := s.w.rng.Intn(20); {
+	case s.ended:
+		s.leave()
+	case n < 8:
+		s.m.Credit(1 + s.w.rng.Intn(6))
+	case n < 18:
+		s.settle()
+	default:
+		s.leave()
+	}
+}
+
+func (s *wmember) join() bool {
+	if !s.connect() {
+		return false
+	}
+	// Each Join gets its own receiver.
+	now := *s
+	now.ended, now.held = false, nil
+	fresh := &now
+	m, err := s.life.g.Join(s.group.id, kernel.ConsumerOptions{AutoSettle: s.auto}, fresh)
+	if err != nil {
+		if kernel.CodeOf(err) != kernel.CodeUnavailable {
+			s.w.failf("join: %v", err)
+		}
+		s.leave()
+		return false
+	}
+	fresh.m, fresh.sh = m, m.share
+	s.w.clients[slices.Index(s.w.clients, client(s))] = fresh
+	m.Credit(2)
+	return true
+}
+
+func (s *wmember) Ended(error) { s.ended = true }
+
+// Deliver checks each delivery against the model.
+func (s *wmember) Deliver(batch []kernel.Delivery) {
+	if s.m != nil && s.life == nil {
+		s.w.failf("group %d: delivery after Leave", s.group.id)
+	}
+	for i := range batch {
+		at := s.group.handOut(s.w, s.sh, &batch[i])
+		s.term = s.group.handed[at.place]
+		if s.auto {
+			s.group.say(at, s.term, kernel.Accept)
+			continue
+		}
+		s.group.hold(s, at)
+		s.held = append(s.held, at)
+	}
+}
+
+// handOut checks and records a delivery.
+func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
+	term := sh.topic.shard.term
+	at := place{sh.window(d.Partition).part.ID, d.Offset}
+	epoch := sh.window(d.Partition).Epoch()
+	w.seen.delivered++
+	w.note(int(g.id), int(at.part), int(d.Offset), int(d.Acquired))
+	said := g.said[at]
+	w.truth.is(at, numberOf(d.Record))
+	switch {
+	case g.handed[at] > term:
+		w.failf("group %d, partition %d: offset %d was delivered in term %d after a delivery in term %d", g.id, at.part, at.offset, term, g.handed[at])
+	case g.held[at] != nil && g.handed[at] == term && g.heldIn[at] == epoch:
+		w.failf("group %d, partition %d: offset %d was delivered to two consumers", g.id, at.part, at.offset)
+	case g.settled[at] != 0 && g.epochs[at.part] == epoch: // epochs differ until the leader applies a rewind
+		w.failf("group %d, partition %d: offset %d was delivered in term %d after its settlement at index %d", g.id, at.part, at.offset, term, g.settled[at])
+	case g.pinned[at]:
+		w.failf("group %d, partition %d: offset %d was delivered while bound to a QoS 2 session", g.id, at.part, at.offset)
+	case slices.ContainsFunc(said, func(x wordlet) bool { return x.term == term && x.epoch == epoch && x.outcome != kernel.Release }):
+		w.failf("group %d, partition %d: offset %d was redelivered after it was settled", g.id, at.part, at.offset)
+	case g.delivered[at] && !d.Redelivered:
+		w.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, at.part, at.offset)
+	}
+	if slices.ContainsFunc(said, func(x wordlet) bool { return x.outcome == kernel.Accept }) {
+		w.seen.pairs++ // an earlier ack was lost in a failover or undone by a rewind
+	}
+	g.delivered[at], g.handed[at] = true, term
+	return wheld{at, epoch}
+}
+
+func (g *wgroup) hold(c client, at wheld) { g.held[at.place], g.heldIn[at.place] = c, at.epoch }
+
+func (g *wgroup) say(at wheld, term uint64, o kernel.Outcome) {
+	g.said[at.place] = append(g.said[at.place], wordlet{term, at.epoch, o})
+}
+
+// settle settles a random range of the consumer's unacked deliveries, which may be
+// stale.
+func (s *wmember) settle() {
+	if len(s.held) == 0 {
+		return
+	}
+	o := kernel.Accept
+	switch s.w.rng.Intn(8) {
+	case 0:
+		o = kernel.Release
+	case 1:
+		o = kernel.Reject
+	}
+	from := s.w.rng.Intn(len(s.held))
+	s.settleRun(o, from, 1+s.w.rng.Intn(len(s.held)-from))
+}
+
+func (s *wmember) settleRun(o kernel.Outcome, from, n int) {
+	for range n {
+		at := *s.oldest(from)
+		s.held = slices.Delete(s.held, from, from+1)
+		s.group.release(s, &at)
+		if o == kernel.Accept {
+			s.w.seen.accepted++
+		}
+		s.group.say(at, s.term, o)
+		s.m.Settle(o, s.life.g.partition(at.part).Index, at.offset, at.offset)
+	}
+}

@@ -1,0 +1,94 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+)
+
+// Propose, Candidacy, CheckpointMeta and TruncatePrefix implement replicator.
+
+func (n *wlife) Propose(data []byte, failed func(error)) {
+	n.w.note(n.i, len(data))
+	n.w.trace.Write(data)
+	n.raft.Propose(data, failed)
+}
+
+func (n *wlife) Candidacy() uint64 { return n.raft.Candidacy() }
+
+func (n *wlife) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
+	return n.raft.CheckpointMeta(index)
+}
+
+func (n *wlife) TruncatePrefix(index uint64) error { return n.raft.TruncatePrefix(index) }
+
+// wmachine wraps the FSM and checks that all replicas apply the same entries.
+type wmachine struct{ n *wlife }
+
+func (m wmachine) Apply(entries []raftgroup.Entry) {
+	for _, e := range entries {
+		m.n.w.truth.applied(m.n, e)
+	}
+	m.n.g.fsm.Apply(entries)
+}
+
+func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
+	m.n.w.seen.installs++
+	clear(m.n.known)
+	return m.n.g.fsm.Restore(meta, r)
+}
+
+// install installs a checkpoint received from a peer.
+func (n *wlife) install(r io.Reader) error {
+	w, err := n.store.Receive(r)
+	if err != nil {
+		return err
+	}
+	return n.raft.Install(w)
+}
+
+// pull runs one step of the segment fetcher.
+func (n *wlife) pull() {
+	_ = n.g.fetcher.Step(context.Background()) // retried by a later call
+}
+
+var errApart = errors.New("peer unreachable")
+
+// Segment reads a segment from a peer and truncates it at random. It returns ErrNotExist
+// only if every peer does.
+func (n *wlife) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.ReadCloser, error) {
+	all := true
+	for k := range n.w.nodes {
+		o := n.w.nodes[(n.i+1+k)%len(n.w.nodes)]
+		if o.i == n.i {
+			continue
+		}
+		if !o.alive() || !n.w.net.Connected(n.i, o.i) || !o.life.raft.Awake() {
+			all = false
+			continue
+		}
+		f, size, err := o.life.g.OpenSegment(id)
+		if err != nil {
+			all = all && errors.Is(err, fs.ErrNotExist)
+			continue
+		}
+		b, err := io.ReadAll(io.NewSectionReader(f, from, size-from))
+		if err = errors.Join(err, f.Close()); err != nil {
+			all = false
+			continue
+		}
+		if n.w.rng.Intn(4) == 0 {
+			b = b[:n.w.rng.Intn(len(b)+1)]
+		}
+		return io.NopCloser(bytes.NewReader(b)), nil
+	}
+	if !all {
+		return nil, errApart
+	}
+	return nil, fs.ErrNotExist
+}
