@@ -11,7 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -19,7 +19,7 @@ import (
 // Config configures a Manager.
 type Config struct {
 	Controller *controller.Client
-	View       *view.View
+	View       *metacache.View
 	// Secret signs login tokens and seeds the fake SCRAM keys that hide which users do not exist.
 	Secret []byte
 	// Anonymous admits clients without credentials: as guest from loopback, or as

@@ -24,13 +24,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -42,7 +42,7 @@ type Broker struct {
 	*access.Manager // users, permissions and logins
 
 	Node           *node.Node
-	View           *view.View
+	View           *metacache.View
 	Controller     *controller.Client
 	Groups         *datagroup.Client
 	Topology       *topology.Service
@@ -81,7 +81,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		cfg.Now = kernel.Now
 	}
 	b := &Broker{
-		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: view.New(),
+		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: metacache.New(),
 		started: make(chan struct{}), failed: make(chan struct{}), catalogChanged: make(chan struct{}, 1),
 	}
 	b.clients.init(b.log)
@@ -164,7 +164,7 @@ func (b *Broker) startServices() {
 	b.Controller.OnLease(b.onLease)
 }
 
-// onCatalog implements view.Watcher.
+// onCatalog implements metacache.Watcher.
 func (b *Broker) onCatalog(_, _ *catalog.State, changes []catalog.Op) {
 	if changes == nil || slices.ContainsFunc(changes, changesProcesses) {
 		b.Node.Notify() // for the router
@@ -186,7 +186,7 @@ func changesProcesses(op catalog.Op) bool {
 // locator implements rpc.Cluster.
 type locator struct {
 	*node.Node
-	view *view.View
+	view *metacache.View
 }
 
 // Locate implements rpc.Cluster.

@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -140,7 +140,7 @@ func placed(t testing.TB, b *Broker, queue string) kernel.Limits {
 	if kernel.IsShare(queue) {
 		addr, _, _ = kernel.ParseShare(kernel.DefaultTenant, queue)
 	}
-	topic, g := view.Lookup(b.View.State(), addr)
+	topic, g := metacache.Lookup(b.View.State(), addr)
 	if g == nil {
 		t.Fatalf("no queue %s", queue)
 	}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -54,7 +54,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	c := connect(t, b)
 	policies := func(queue string) policy.Effective {
 		addr, _ := c.Address(queue)
-		return c.Tenant().QueuePolicies(view.Lookup(b.View.State(), addr))
+		return c.Tenant().QueuePolicies(metacache.Lookup(b.View.State(), addr))
 	}
 	putPolicy(t, b, policyOf("all", "", kernel.PolicyQueues, "max-length", 7))
 	operator := policyOf("bound", "^b", kernel.PolicyQueues, "max-length", 5)

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // TestSessionBacklog checks that a session's backlog is limited by bytes and age across
@@ -32,7 +32,7 @@ func TestSessionBacklog(t *testing.T) {
 		p.topic("x/1", fmt.Sprintf("%03d", i)+strings.Repeat("-", 100))
 	}
 	backlog := func(id string) int64 {
-		topic, g := view.Lookup(b.View.State(), kernel.SessionAddress("/", id, kernel.Filter, "x/#"))
+		topic, g := metacache.Lookup(b.View.State(), kernel.SessionAddress("/", id, kernel.Filter, "x/#"))
 		store := storeOf(t, b, topic)
 		info, _ := store.GroupByName(topic.ID, g.Address.Group)
 		ready, held, _ := store.Count(info.ID)

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -24,7 +24,7 @@ import (
 // Config configures a Service.
 type Config struct {
 	Router *rpc.Router
-	View   *view.View
+	View   *metacache.View
 	Host   *leader.Host
 	// Members decodes a group's metadata. If it is nil, groups have no known assignments.
 	Members func(metadata []byte) []kernel.GroupMember

@@ -9,8 +9,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live/livepb"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 const (
@@ -51,7 +51,7 @@ type link struct {
 
 // remoteFilter is a filter of the other process.
 type remoteFilter struct {
-	tenant *view.Tenant
+	tenant *metacache.Tenant
 	entry  *route.Subscription
 	stale  bool // the current stream has not sent it
 }

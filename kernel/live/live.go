@@ -18,7 +18,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live/livepb"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -27,7 +27,7 @@ import (
 // Config holds the dependencies of a Service.
 type Config struct {
 	Router     *rpc.Router
-	View       *view.View
+	View       *metacache.View
 	Controller *controller.Client
 	Discards   *kernel.Discards
 	Logger     zerolog.Logger

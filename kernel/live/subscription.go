@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // Spec describes a subscription.
@@ -29,7 +29,7 @@ type Subscription struct {
 }
 
 type filterKey struct {
-	tenant *view.Tenant
+	tenant *metacache.Tenant
 	text   string
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // deadLetterLeaseWait is how long a batch of dead letters waits for the node's lease before it
@@ -70,7 +70,7 @@ func (s *Service) retryDeadLetter(f *store.DeadLetterBatch, i int) {
 }
 
 // publishDeadLetter routes and stores one dead letter.
-func (s *Service) publishDeadLetter(t *view.Tenant, from topology.Sender, f *store.DeadLetterBatch, i int) {
+func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f *store.DeadLetterBatch, i int) {
 	state := &f.Letters[i]
 	l, table := newLetter(f, state, s.cfg.Now().Unix(), s.cfg.Tables), t.Table()
 	msg := l.message(s.cfg.Tables, from)
@@ -93,7 +93,7 @@ func (s *Service) publishDeadLetter(t *view.Tenant, from topology.Sender, f *sto
 	case state.Held: // even if the subscriber that it was denied has since disconnected
 		f.Hold(i)
 	case !f.Refused && wouldRoute(table, l.exchange, msg, l.deaths):
-		s.reportDeniedDeadLetter(t.Name(), from.Declarer, view.QueueName(f.Address), l.exchange, l.key)
+		s.reportDeniedDeadLetter(t.Name(), from.Declarer, metacache.QueueName(f.Address), l.exchange, l.key)
 		f.Hold(i)
 	case !cycle && f.Limits.AtLeastOnce && !f.Last:
 		s.retryDeadLetter(f, i)

@@ -15,9 +15,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -25,14 +25,14 @@ import (
 type delayer struct {
 	s      *Service
 	ctx    context.Context
-	t      *view.Tenant
+	t      *metacache.Tenant
 	leader *leader.Leader
 	topic  *route.Topic
 	levels []delayLevel
 	wake   chan struct{} // signaled by an append to an empty level
 }
 
-func newDelayer(ctx context.Context, s *Service, t *view.Tenant, l *leader.Leader, topic *route.Topic) *delayer {
+func newDelayer(ctx context.Context, s *Service, t *metacache.Tenant, l *leader.Leader, topic *route.Topic) *delayer {
 	return &delayer{s: s, ctx: ctx, t: t, leader: l, topic: topic, levels: make([]delayLevel, topic.Partitions), wake: make(chan struct{}, 1)}
 }
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // letter is a dead letter being published.
@@ -32,7 +32,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64, tabl
 		l.more = tables.Keys(a.table)
 	}
 	death := kernel.Death{
-		Queue: view.QueueName(f.Address), Reason: from.Reason, Time: now,
+		Queue: metacache.QueueName(f.Address), Reason: from.Reason, Time: now,
 		Exchange: a.exchange, RoutingKeys: append([]string{a.key}, l.more...), Expiration: a.ttl(v),
 	}
 	if k := f.Limits.DeadLetterKey; k != nil {

@@ -6,9 +6,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // Publisher publishes for one connection or channel. It remembers recent routes. It is not safe
@@ -20,7 +20,7 @@ import (
 type Publisher struct {
 	s        *Service
 	client   *topology.Client // nil for the broker's own $SYS messages
-	tenant   *view.Tenant
+	tenant   *metacache.Tenant
 	counters *kernel.TrafficCounters
 	stop     <-chan struct{}
 	origin   kernel.ConnectionID
@@ -65,14 +65,14 @@ func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done ke
 // System returns a publisher of the broker's own messages, which may have $SYS names. It checks
 // no permissions, because readers were checked when they subscribed or bound. It supports only
 // ToTopic and Send.
-func (s *Service) System(t *view.Tenant, done kernel.Completion) *Publisher {
+func (s *Service) System(t *metacache.Tenant, done kernel.Completion) *Publisher {
 	p := s.newPublisher(s.cfg.Topology.Actor(t, ""), s.ctx.Done(), done)
 	p.client, p.dynamic.client = nil, nil
 	return p
 }
 
 // HasReaders reports whether a binding, or a subscription on any node, matches a $SYS topic.
-func (s *Service) HasReaders(t *view.Tenant, topic string) bool {
+func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
 	var m route.Match
 	t.Table().RouteName(&m, topic, &route.Message{System: true})
 	return m.Dynamic || len(m.Topics)+len(m.Live) > 0

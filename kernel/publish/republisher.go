@@ -13,8 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -41,7 +41,7 @@ const (
 // leader therefore repeats a suffix of each partition and skips nothing.
 type republisher struct {
 	s      *Service
-	t      *view.Tenant
+	t      *metacache.Tenant
 	leader *leader.Leader
 	group  *catalog.Group  // as of the start
 	ctx    context.Context // ends with the route or the term
@@ -85,7 +85,7 @@ type compiledRoute struct {
 	template *route.Template
 }
 
-func newRepublisher(ctx context.Context, cancel context.CancelFunc, s *Service, t *view.Tenant, l *leader.Leader, g *catalog.Group) *republisher {
+func newRepublisher(ctx context.Context, cancel context.CancelFunc, s *Service, t *metacache.Tenant, l *leader.Leader, g *catalog.Group) *republisher {
 	return &republisher{s: s, t: t, leader: l, group: g, ctx: ctx, cancel: cancel, arrived: make(chan struct{}, 1), stored: make(chan struct{}, 1)}
 }
 
@@ -336,7 +336,7 @@ func (p *republisher) settle(r *compiledRoute, m *routedRecord) {
 	p.rejected, p.lastRejection = p.rejected+1, reason
 	p.mu.Unlock()
 	addr := r.Address()
-	if r.DeadLetter != "" && !wasDeadLettered(m.view, view.QueueName(addr)) {
+	if r.DeadLetter != "" && !wasDeadLettered(m.view, metacache.QueueName(addr)) {
 		p.consumer.Settle(kernel.Reject, m.partition, m.offset, m.offset)
 		return
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -184,7 +184,7 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 }
 
 // isBounded reports whether a queue of the target rejects publishes when it is full.
-func (t *target) isBounded(v *view.View) bool {
+func (t *target) isBounded(v *metacache.View) bool {
 	revision := v.Revision()
 	if t.checked == revision {
 		return t.bounded

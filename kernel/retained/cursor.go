@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // readTimeout bounds one read for a subscriber, including the wait for a leader.
@@ -17,7 +17,7 @@ const readTimeout = 2 * time.Second
 // and continues after a failover. It is not safe for concurrent use.
 type Cursor struct {
 	s      *Service
-	tenant *view.Tenant
+	tenant *metacache.Tenant
 	next   retainedpb.PageRequest
 	done   bool
 }
@@ -25,11 +25,11 @@ type Cursor struct {
 // Open returns a cursor for a valid filter that is not shared. The cursor skips messages that
 // are retained after its first page, because a subscription receives those in order with other
 // publishes. Call live.Service.Sync between subscribing and the first page.
-func (s *Service) Open(t *view.Tenant, filter string) *Cursor {
+func (s *Service) Open(t *metacache.Tenant, filter string) *Cursor {
 	return &Cursor{s: s, tenant: t, next: retainedpb.PageRequest{Scope: []byte(Scope(t)), Filter: []byte(filter)}}
 }
 
-func (s *Service) home(t *view.Tenant) retainedpb.RetainedClient {
+func (s *Service) home(t *metacache.Tenant) retainedpb.RetainedClient {
 	return retainedpb.NewRetainedClient(s.cfg.Router.At(t.Home()))
 }
 
@@ -79,7 +79,7 @@ func (c *Cursor) page() (*retainedpb.PageResponse, error) {
 
 // Again rereads one version of a retained message. ok is false if it was replaced, deleted or
 // has expired. Without a leader it fails with CodeUnavailable after two seconds.
-func (s *Service) Again(t *view.Tenant, name string, version uint64) (r kernel.Record, ok bool, err error) {
+func (s *Service) Again(t *metacache.Tenant, name string, version uint64) (r kernel.Record, ok bool, err error) {
 	ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
 	defer cancel()
 	m, err := s.home(t).Get(ctx, &retainedpb.GetRequest{Scope: []byte(Scope(t)), Name: []byte(name), Version: version})
@@ -87,7 +87,7 @@ func (s *Service) Again(t *view.Tenant, name string, version uint64) (r kernel.R
 }
 
 // Count returns the number of a tenant's retained messages.
-func (s *Service) Count(ctx context.Context, t *view.Tenant) (int, error) {
+func (s *Service) Count(ctx context.Context, t *metacache.Tenant) (int, error) {
 	count, err := s.home(t).Count(ctx, &retainedpb.CountRequest{Scope: []byte(Scope(t))})
 	return int(count.GetMessages()), unavailable(err)
 }

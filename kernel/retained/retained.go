@@ -19,8 +19,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -39,7 +39,7 @@ type Limits struct {
 // Config holds the dependencies of a Service.
 type Config struct {
 	Router     *rpc.Router
-	View       *view.View
+	View       *metacache.View
 	Controller *controller.Client
 	Host       *leader.Host
 	Limits     Limits
@@ -158,12 +158,12 @@ func (s *Service) Len() (n int) {
 
 // Scope returns the name of a tenant in keys. It differs from that of any deleted tenant, whose
 // messages are removed in the background.
-func Scope(t *view.Tenant) string { return t.Name() + "@" + strconv.FormatUint(t.Created(), 10) }
+func Scope(t *metacache.Tenant) string { return t.Name() + "@" + strconv.FormatUint(t.Created(), 10) }
 
 // Put returns the write to the tenant's home group that retains r, or that deletes the topic's
 // message if r is empty. The leader refuses it with CodeLimit beyond the Limits. Errors:
 // CodeInvalidName.
-func Put(t *view.Tenant, name string, r *kernel.Record) (kv datagroup.KV, err error) {
+func Put(t *metacache.Tenant, name string, r *kernel.Record) (kv datagroup.KV, err error) {
 	if err := CheckTopic(name); err != nil {
 		return kv, err
 	}

@@ -25,11 +25,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -84,7 +84,7 @@ func setDefault[T ~int | ~int64](v *T, d T) {
 // Config holds the parts of a node that sessions use.
 type Config struct {
 	Router     *rpc.Router
-	View       *view.View
+	View       *metacache.View
 	Controller *controller.Client
 	Host       *leader.Host
 	Topology   *topology.Service
@@ -149,7 +149,7 @@ func (s *Service) Close() {
 	s.cancel()
 }
 
-func (s *Service) manager(t *view.Tenant) sessionpb.ManagerClient {
+func (s *Service) manager(t *metacache.Tenant) sessionpb.ManagerClient {
 	return sessionpb.NewManagerClient(s.cfg.Router.At(t.Home()))
 }
 

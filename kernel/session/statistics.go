@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 const (
@@ -32,7 +32,7 @@ func (m *manager) Count(_ context.Context, q *sessionpb.Query) (*sessionpb.Count
 
 // figures returns those of a tenant's statistics whose topics match, by name. The message counts
 // omit nodes that do not answer. It returns CodeUnavailable if the home group has no leader.
-func (s *Service) figures(t *view.Tenant, match func(topic string) bool) ([]kernel.Retained, error) {
+func (s *Service) figures(t *metacache.Tenant, match func(topic string) bool) ([]kernel.Retained, error) {
 	if len(s.format(&sessionpb.Counts{}, 0, match)) == 0 {
 		return nil, nil
 	}

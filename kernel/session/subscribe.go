@@ -9,9 +9,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 const (
@@ -236,7 +236,7 @@ func (h *Session) isStored(c change) bool {
 		return true
 	}
 	state, addr := h.s.cfg.View.State(), c.next.addr
-	_, g := view.Lookup(state, addr)
+	_, g := metacache.Lookup(state, addr)
 	return g != nil && c.old.addr == addr && (addr.IsSession() || state.Holds(g.Topic, addr.Group, h.clientID))
 }
 

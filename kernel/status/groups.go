@@ -7,8 +7,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -24,7 +24,7 @@ type Group struct {
 }
 
 func newGroup(spec *catalog.Group, topic *kernel.Topic) Group {
-	return Group{Address: spec.Address, Spec: spec, Topic: topic, Name: view.QueueName(spec.Address)}
+	return Group{Address: spec.Address, Spec: spec, Topic: topic, Name: metacache.QueueName(spec.Address)}
 }
 
 // Queue returns the group's declaration as a queue, or nil if it has none.
@@ -77,7 +77,7 @@ func (s *Service) groups(want func(kernel.GroupAddress) bool) (list []Group) {
 
 // Group returns the share group at an address.
 func (s *Service) Group(addr kernel.GroupAddress) (Group, bool) {
-	topic, g := view.Lookup(s.cfg.View.State(), addr)
+	topic, g := metacache.Lookup(s.cfg.View.State(), addr)
 	if g == nil || kernel.IsReply(addr.Topic) {
 		return Group{}, false
 	}
@@ -93,7 +93,7 @@ func (s *Service) Queue(tenant, name string) (Group, bool) {
 	if err != nil {
 		return Group{}, false
 	}
-	addr, _ = view.ExistingGroup(s.cfg.View.State(), addr, nil)
+	addr, _ = metacache.ExistingGroup(s.cfg.View.State(), addr, nil)
 	return s.Group(addr)
 }
 

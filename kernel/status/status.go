@@ -21,12 +21,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -50,7 +50,7 @@ type Connection struct {
 // Config holds the dependencies of a Service. All are required.
 type Config struct {
 	Node     *node.Node
-	View     *view.View
+	View     *metacache.View
 	Router   *rpc.Router
 	Groups   *datagroup.Client
 	Host     *leader.Host

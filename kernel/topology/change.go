@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -33,14 +33,14 @@ type change struct {
 	s       *Service
 	ctx     context.Context
 	tx      *controller.Tx
-	tenant  *view.Tenant
+	tenant  *metacache.Tenant
 	state   *catalog.State // tx.State with the operations added so far
 	created []*kernel.Topic
 }
 
 // update runs fn, possibly several times, and commits its operations. It returns once every
 // node with a lease has applied them, and also waits if there are none.
-func (s *Service) update(ctx context.Context, tenant *view.Tenant, fn func(*change) error) error {
+func (s *Service) update(ctx context.Context, tenant *metacache.Tenant, fn func(*change) error) error {
 	var ch change
 	defer func() { s.placer.release(ch.created) }()
 	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
@@ -152,7 +152,7 @@ type shareGroup struct {
 
 // findGroup returns the share group at an address. Its topic is set even if the group is missing.
 func findGroup(s *catalog.State, addr kernel.GroupAddress) (g shareGroup, ok bool) {
-	g.topic, g.Group = view.Lookup(s, addr)
+	g.topic, g.Group = metacache.Lookup(s, addr)
 	g.revision = s.Revision()
 	return g, g.Group != nil
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -32,7 +32,7 @@ type cleanupState struct {
 
 // orphan is an exclusive queue that its closed connection failed to delete.
 type orphan struct {
-	tenant *view.Tenant
+	tenant *metacache.Tenant
 	owner  kernel.ConnectionID
 	names  []string
 }
@@ -51,7 +51,7 @@ func (c *cleanupState) addOrphan(o orphan) {
 	c.signal()
 }
 
-// watch is a view.Watcher that schedules the cleanup.
+// watch is a metacache.Watcher that schedules the cleanup.
 func (c *cleanupState) watch(_, _ *catalog.State, changes []catalog.Op) {
 	ended := changes == nil
 	for _, op := range changes {
@@ -131,7 +131,7 @@ func abandoned(s *catalog.State, t *kernel.Topic) bool {
 }
 
 // updateEach calls fn for each item, in transactions of batchSize items.
-func updateEach[T any](ctx context.Context, s *Service, tenant *view.Tenant, items []T, fn func(*change, T)) error {
+func updateEach[T any](ctx context.Context, s *Service, tenant *metacache.Tenant, items []T, fn func(*change, T)) error {
 	for batch := range slices.Chunk(items, batchSize) {
 		err := s.update(ctx, tenant, func(ch *change) error {
 			for _, item := range batch {
@@ -147,7 +147,7 @@ func updateEach[T any](ctx context.Context, s *Service, tenant *view.Tenant, ite
 }
 
 // dropTopics deletes the topics of a tenant that match.
-func (s *Service) dropTopics(ctx context.Context, tenant *view.Tenant, match func(*catalog.State, *kernel.Topic) bool) error {
+func (s *Service) dropTopics(ctx context.Context, tenant *metacache.Tenant, match func(*catalog.State, *kernel.Topic) bool) error {
 	var found []*kernel.Topic
 	state := s.view.State()
 	state.TopicsOf(tenant.Name(), func(t *kernel.Topic) {

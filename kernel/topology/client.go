@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 )
 
 // closeTimeout is how long Close waits for the deletion of exclusive queues before it leaves it
@@ -24,7 +24,7 @@ type Client struct {
 	id       kernel.ConnectionID
 	identity kernel.Identity
 	info     kernel.ConnectionInfo
-	tenant   *view.Tenant
+	tenant   *metacache.Tenant
 	counters *kernel.TrafficCounters
 	operator bool // skips permission checks
 	rights   atomic.Pointer[cachedPermissions]
@@ -61,7 +61,7 @@ func (s *Service) NewClient(identity kernel.Identity, info kernel.ConnectionInfo
 
 // Actor returns a client that acts for a user without a connection. If the user has no access to
 // the tenant, it has no permissions. Its traffic is not reported.
-func (s *Service) Actor(tenant *view.Tenant, user string) *Client {
+func (s *Service) Actor(tenant *metacache.Tenant, user string) *Client {
 	return &Client{
 		s: s, identity: kernel.Identity{User: user, Tenant: tenant.Name()}, tenant: tenant,
 		counters: &kernel.TrafficCounters{Discards: s.cfg.Discards}, done: make(chan struct{}),
@@ -78,7 +78,7 @@ func (c *Client) Identity() kernel.Identity { return c.identity }
 func (c *Client) Info() *kernel.ConnectionInfo { return &c.info }
 
 // Tenant returns the client's tenant.
-func (c *Client) Tenant() *view.Tenant { return c.tenant }
+func (c *Client) Tenant() *metacache.Tenant { return c.tenant }
 
 // Counters returns the counters shared by the protocol's connections.
 func (c *Client) Counters() *kernel.TrafficCounters { return c.counters }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -100,7 +100,7 @@ func (c *Client) prepareJoin(ctx context.Context, addr kernel.GroupAddress, opt 
 }
 
 func (c *Client) join(ctx context.Context, at datagroup.Group, g shareGroup, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (*Consumer, error) {
-	m := &Consumer{client: c, address: g.Address, options: opt, kind: view.QueueType(g.topic, g.Group), location: g.topic.Location}
+	m := &Consumer{client: c, address: g.Address, options: opt, kind: metacache.QueueType(g.topic, g.Group), location: g.topic.Location}
 	m.SetPrefetch(opt.Prefetch)
 	if to != nil {
 		m.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
@@ -115,7 +115,7 @@ func (c *Client) join(ctx context.Context, at datagroup.Group, g shareGroup, opt
 		Topic: g.Topic, Group: g.Address.Group, Revision: g.revision, Options: opt, Connection: c.id, Epoch: epoch,
 	}, to)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
-		name := view.QueueName(g.Address)
+		name := metacache.QueueName(g.Address)
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, c.tenant.Name())
 	}
 	if err != nil {

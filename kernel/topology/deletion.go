@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -56,7 +56,7 @@ func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.GroupAddress)
 }
 
 // isOwnQueue reports whether g is a topic's own group, unless a Kafka share consumer created it.
-func (g shareGroup) isOwnQueue() bool { return g.Address.IsOwn() && !view.CreatedByKafka(g.Group) }
+func (g shareGroup) isOwnQueue() bool { return g.Address.IsOwn() && !metacache.CreatedByKafka(g.Group) }
 
 // dropQueue deletes a share group that may be a queue. The bindings stay only with a permanent
 // topic, whose Kafka consumers depend on them.
@@ -95,7 +95,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 	// The retention of a queue covers only settled records. Kafka readers do not hold records
 	// back, so they would lose their backlog with the queue's.
 	kafkaReads := log
-	ch.state.GroupsOf(t.ID, func(other *catalog.Group) { kafkaReads = kafkaReads || view.CreatedByKafka(other) })
+	ch.state.GroupsOf(t.ID, func(other *catalog.Group) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
 	if kafkaReads && durable(t) && (r.Evictable || r.Delete) {
 		return policy.LongerRetention(r, kernel.RetainWeek)
 	}
@@ -177,5 +177,5 @@ func (s *Service) deleteIdle(ctx context.Context, addr kernel.GroupAddress, crea
 
 // unsubscribed reports whether g was created by a subscription and has no holder left.
 func (g shareGroup) unsubscribed(s *catalog.State) bool {
-	return g.Auto && view.Declaration(g.topic, g.Group) == nil && s.Holders(g.Topic, g.Address.Group) == 0
+	return g.Auto && metacache.Declaration(g.topic, g.Group) == nil && s.Holders(g.Topic, g.Address.Group) == 0
 }

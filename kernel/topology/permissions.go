@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // Resource kinds in permission checks.
@@ -84,7 +84,7 @@ func (c *Client) resource(kind, name string) string {
 		return kernel.DefaultExchangeResource
 	case kind == KindQueue && kernel.IsShare(name):
 		if addr, _, err := kernel.ParseShare(c.tenant.Name(), name); err == nil {
-			return view.QueueName(addr)
+			return metacache.QueueName(addr)
 		}
 	}
 	return name
@@ -242,7 +242,7 @@ func (c *Client) AllowReply(queue string) error {
 func (c *Client) AllowGroup(addr kernel.GroupAddress) error { return c.denied(c.checkGroup(addr)) }
 
 func (c *Client) checkGroup(addr kernel.GroupAddress) error {
-	if err := c.check(kernel.Read, KindQueue, view.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
+	if err := c.check(kernel.Read, KindQueue, metacache.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
 		return err
 	}
 	return c.checkTopic(addr.Kind, addr.Topic)
@@ -250,7 +250,7 @@ func (c *Client) checkGroup(addr kernel.GroupAddress) error {
 
 // allowRewind checks that the user may move a share group, which affects all of its consumers.
 func (c *Client) allowRewind(addr kernel.GroupAddress) error {
-	return c.Allow(kernel.Configure, KindQueue, view.QueueName(addr))
+	return c.Allow(kernel.Configure, KindQueue, metacache.QueueName(addr))
 }
 
 // AllowTopic checks that the user may read everything that feeds a topic.

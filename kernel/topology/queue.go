@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/route"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -81,7 +81,7 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.GroupAd
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	return QueueInfo{Name: name, Type: view.QueueType(g.topic, g.Group), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
+	return QueueInfo{Name: name, Type: metacache.QueueType(g.topic, g.Group), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
 }
 
 // DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
@@ -125,7 +125,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 }
 
 // drop deletes a share group through fn, unless it is gone, and waits until its consumers have ended.
-func (s *Service) drop(ctx context.Context, tenant *view.Tenant, g shareGroup, fn func(*change, shareGroup)) error {
+func (s *Service) drop(ctx context.Context, tenant *metacache.Tenant, g shareGroup, fn func(*change, shareGroup)) error {
 	err := s.update(ctx, tenant, func(ch *change) error {
 		if g, ok := ch.current(g); ok {
 			fn(ch, g)
@@ -157,7 +157,7 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 // readable until retention deletes them.
 func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
 	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
-		if view.QueueType(g.topic, g.Group) == kernel.Stream {
+		if metacache.QueueType(g.topic, g.Group) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
 		}
 		progress, err := c.s.ops(g).Progress(ctx, g.ref())

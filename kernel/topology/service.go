@@ -17,8 +17,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
-	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -26,7 +26,7 @@ import (
 // Config holds the dependencies and settings of a Service.
 type Config struct {
 	Controller *controller.Client
-	View       *view.View
+	View       *metacache.View
 	Groups     *datagroup.Client
 	Host       *leader.Host
 	Alarms     *alarm.Monitor
@@ -72,7 +72,7 @@ func (l Limits) withDefaults() Limits {
 // Service is a node's access to the topology. It is safe for concurrent use.
 type Service struct {
 	cfg        Config
-	view       *view.View
+	view       *metacache.View
 	log        zerolog.Logger
 	limitLog   zerolog.Logger // rate-limited, for limits that clients reach
 	denials    *access.DenialLog

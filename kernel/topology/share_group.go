@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -72,7 +72,7 @@ func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicI
 	if !ok || t.Tenant != c.tenant.Name() || t.Kind != kernel.Plain || !durable(t) {
 		return addr, NoTopic(id.String())
 	}
-	addr, _ = view.ExistingGroup(s, kernel.GroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.GroupAddress) bool {
+	addr, _ = metacache.ExistingGroup(s, kernel.GroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.GroupAddress) bool {
 		return a.Kind != kernel.Filter && c.MayReadTopic(a.Kind, a.Topic)
 	})
 	return addr, cmp.Or(c.checkGroup(addr), c.checkOwner(t), checkShareable(t))
@@ -86,7 +86,9 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 	if err != nil {
 		return shareGroup{}, err
 	}
-	stale := func(g shareGroup) bool { return view.CreatedByKafka(g.Group) && g.AcquiredLimit != spec.MaxDeliveries }
+	stale := func(g shareGroup) bool {
+		return metacache.CreatedByKafka(g.Group) && g.AcquiredLimit != spec.MaxDeliveries
+	}
 	if g, ok := findGroup(state, addr); ok && !stale(g) && (!keep || g.topic.ExpiresAt.IsZero()) {
 		return g, nil
 	}
@@ -210,7 +212,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 				}
 				q := queries[t.Location]
 				q.Groups, q.indexes = append(q.Groups, shareGroup{g, t, state.Revision()}.ref()), append(q.indexes, len(list))
-				list = append(list, ShareGroupInfo{Group: addr.Group, Topic: plain, CreatedByKafka: view.CreatedByKafka(g)})
+				list = append(list, ShareGroupInfo{Group: addr.Group, Topic: plain, CreatedByKafka: metacache.CreatedByKafka(g)})
 			}
 		})
 	})
@@ -283,7 +285,7 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 		inUse := func(n *datagrouppb.Counts) error {
 			return kernel.Errorf(kernel.CodePrecondition, KindGroup, name, "share group '%s' has %d consumers", addr, n.GetConsumers())
 		}
-		if !view.CreatedByKafka(g.Group) || g.Topic != id {
+		if !metacache.CreatedByKafka(g.Group) || g.Topic != id {
 			if counts, _ := c.s.count(ctx, g, false); counts.GetConsumers() > 0 {
 				return inUse(counts)
 			}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -82,7 +82,7 @@ func (s *Service) DeadLetterSender(addr kernel.GroupAddress) Sender {
 	user := g.Creator
 	if g.Route != nil {
 		user = g.Route.User
-	} else if q := view.Declaration(g.topic, g.Group); q != nil {
+	} else if q := metacache.Declaration(g.topic, g.Group); q != nil {
 		user = q.Declarer
 	}
 	if user == "" && g.Route == nil {
@@ -115,8 +115,8 @@ func (c *Client) SubscriptionKind(name string) kernel.TopicKind {
 // existing one that the user may read, else a new one on the queue or Kafka topic
 // of that name, else on the MQTT topic.
 func (c *Client) resolveQueue(s *catalog.State, addr kernel.GroupAddress) kernel.GroupAddress {
-	addr, found := view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool { return c.MayReadTopic(a.Kind, a.Topic) })
-	if found || view.HasFixedKind(addr) {
+	addr, found := metacache.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool { return c.MayReadTopic(a.Kind, a.Topic) })
+	if found || metacache.HasFixedKind(addr) {
 		return addr
 	}
 	addr.Kind = kernel.Plain
@@ -129,7 +129,7 @@ func (c *Client) resolveQueue(s *catalog.State, addr kernel.GroupAddress) kernel
 // ResolveSubscription sets the kind of topic that a new MQTT subscription reads through a
 // session group or shared group.
 func (c *Client) ResolveSubscription(addr kernel.GroupAddress) kernel.GroupAddress {
-	if view.HasFixedKind(addr) {
+	if metacache.HasFixedKind(addr) {
 		return addr
 	}
 	addr.Kind = c.SubscriptionKind(addr.Topic)
@@ -137,7 +137,7 @@ func (c *Client) ResolveSubscription(addr kernel.GroupAddress) kernel.GroupAddre
 		return addr
 	}
 	s := c.s.view.State()
-	addr, _ = view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool {
+	addr, _ = metacache.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool {
 		topic, _ := s.Topic(a.Tenant, a.Kind, a.Topic)
 		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic)
 	})

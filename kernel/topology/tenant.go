@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -81,7 +81,7 @@ func (s *Service) PutTenants(ctx context.Context, tenants []kernel.Tenant) error
 			} else {
 				t.Quotas, t.Home = nil, newHome(tx.State, homes)
 				homes[t.Home]++
-				tx.Add(view.SetCreated(t.Name, tx.State.Revision()+1))
+				tx.Add(metacache.SetCreated(t.Name, tx.State.Revision()+1))
 			}
 			tx.Add(catalog.PutTenant{Tenant: t})
 		}
@@ -134,7 +134,7 @@ func (s *Service) DropTenant(ctx context.Context, name string) error {
 		if old == nil {
 			return NoTenant(name)
 		}
-		tx.Add(catalog.DropTenant{Name: name}, view.SetCreated(name, 0))
+		tx.Add(catalog.DropTenant{Name: name}, metacache.SetCreated(name, 0))
 		for _, prefix := range []string{tombstoneKey(name, ""), groupConfigKey(name, "")} {
 			tx.State.Values(prefix, func(key string, _ []byte) { tx.Add(catalog.PutValue{Key: key}) })
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -41,7 +41,7 @@ func (s *Service) hasTombstone(state *catalog.State, tenant, queue string) bool 
 }
 
 // dropTombstones removes a tenant's expired tombstones, and the oldest ones beyond keep.
-func (s *Service) dropTombstones(ctx context.Context, tenant *view.Tenant, keep int) error {
+func (s *Service) dropTombstones(ctx context.Context, tenant *metacache.Tenant, keep int) error {
 	type tombstone struct {
 		queue  string
 		expiry int64

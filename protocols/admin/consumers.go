@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // consumerInfo describes a consumer.
@@ -61,7 +61,7 @@ func (s *Server) consumerInfo(m *status.Consumer) consumerInfo {
 
 func isStandby(m *statuspb.Member) bool { return kernel.Activity(m.Activity) == kernel.Standby }
 
-func consumedQueue(m *status.Consumer) string { return view.QueueName(m.Address.Kernel()) }
+func consumedQueue(m *status.Consumer) string { return metacache.QueueName(m.Address.Kernel()) }
 
 // channelName returns a channel's name in RabbitMQ's format.
 func channelName(x *statuspb.Connection, number int32) string {

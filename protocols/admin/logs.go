@@ -6,9 +6,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // maxLogGroups limits the share groups in a logInfo, and the consumers of each group.
@@ -144,7 +144,7 @@ func (c *call) describeShareGroup(g *status.Group, consumers []status.Consumer) 
 		list[0].Members-- // it is listed separately
 		list = append(list, replay)
 	}
-	if view.QueueType(g.Topic, g.Spec) == kernel.Stream && len(list[0].Consumers) == 0 {
+	if metacache.QueueType(g.Topic, g.Spec) == kernel.Stream && len(list[0].Consumers) == 0 {
 		return list[1:]
 	}
 	return list

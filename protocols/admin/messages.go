@@ -9,8 +9,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // publishTimeout is how long a publish waits for its confirmation.
@@ -197,7 +197,7 @@ func getMessages(c *call) error {
 	if !ok {
 		return &apiError{404, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", c.args[1], c.args[0])}
 	}
-	if view.QueueType(q.Topic, q.Spec) == kernel.Stream {
+	if metacache.QueueType(q.Topic, q.Spec) == kernel.Stream {
 		return badRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", c.args[1], c.args[0]))
 	}
 	if err := c.reserve(messagesMemory); err != nil {

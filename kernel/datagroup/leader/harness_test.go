@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -50,7 +50,7 @@ type fixture struct {
 
 	mu       sync.Mutex
 	log      []command
-	view     *view.View
+	view     *metacache.View
 	lagging  bool  // the view does not follow the catalog
 	idleErr  error // makes OnIdle fail
 	idleness []Reason
@@ -65,7 +65,7 @@ func newFixture(t testing.TB) *fixture {
 	t.Helper()
 	store, err := kv.OpenMemory()
 	must(t, err)
-	f := &fixture{t: t, fs: vfstest.NewMem(), kv: store, discards: kernel.NewDiscards(zerolog.Nop()), view: view.New()}
+	f := &fixture{t: t, fs: vfstest.NewMem(), kv: store, discards: kernel.NewDiscards(zerolog.Nop()), view: metacache.New()}
 	f.log = []command{{after: &catalog.State{}}}
 	f.apply(catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant}})
 	f.start(f.revision())
@@ -128,7 +128,7 @@ func (f *fixture) start(revision uint64) {
 	must(t, f.store.WaitReady(soon(t)))
 
 	f.mu.Lock()
-	f.view, f.lagging = view.New(), revision < uint64(len(f.log)-1)
+	f.view, f.lagging = metacache.New(), revision < uint64(len(f.log)-1)
 	f.view.Apply(nil, f.log[revision].after, nil)
 	f.host = NewHost(Config{
 		View: f.view, Discards: f.discards, Logger: zerolog.Nop(), RejoinWait: time.Hour,
@@ -233,7 +233,7 @@ func (f *fixture) deleteIdle(_ context.Context, addr kernel.GroupAddress, create
 	f.idleness = append(f.idleness, why)
 	err := f.idleErr
 	f.mu.Unlock()
-	switch topic, g := view.Lookup(f.state(), addr); {
+	switch topic, g := metacache.Lookup(f.state(), addr); {
 	case err != nil || g == nil || g.Created != created:
 	case addr.IsOwn():
 		f.apply(catalog.DropTopic{ID: topic.ID})

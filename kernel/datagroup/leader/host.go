@@ -18,14 +18,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Config configures a Host.
 type Config struct {
-	View *view.View
+	View *metacache.View
 	// Barrier commits a catalog command without effect and returns its revision. It is needed only
 	// when a store reflects a revision that the view does not reach.
 	Barrier  func(context.Context) (revision uint64, err error)

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -119,7 +119,7 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 			at, why = t, reason
 		}
 	}
-	switch q := view.Declaration(topic, spec); {
+	switch q := metacache.Declaration(topic, spec); {
 	case q != nil && q.AutoDelete && (g.consumed || g.marks&markConsumed != 0):
 		consider(g.rejoinBy, Unused)
 	case q == nil && spec.Auto && !held && len(g.members) == 0 && g.joined:
@@ -233,7 +233,7 @@ func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
 		log = &l.host.cfg.Logger // no client asked for it, so none is omitted
 		cause = "a publish created it, and no client declared or read it in time"
 	}
-	log.Warn().Str("vhost", g.addr.Tenant).Str("queue", view.QueueName(g.addr)).Int64("messages", messages).
+	log.Warn().Str("vhost", g.addr.Tenant).Str("queue", metacache.QueueName(g.addr)).Int64("messages", messages).
 		Msg("deleted a queue and discarded its messages: " + cause)
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -69,7 +69,7 @@ func (m *member) enter(to kernel.Receiver) (replaced []*member, err error) {
 	options := m.req.Options
 	options.AutoSettle = options.AutoSettle && !m.req.Remote
 	m.Consumer, err = l.store.JoinFrom(m.req.Connection, g.id, options, to)
-	switch name := view.QueueName(g.addr); {
+	switch name := metacache.QueueName(g.addr); {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
 		err = kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)
 	case kernel.CodeOf(err) == kernel.CodeNotFound:

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -60,7 +60,7 @@ type replayPartition struct {
 
 // startReplay starts a reader for a consumer.
 func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Member, error) {
-	if name := view.QueueName(g.addr); l.location.Process != 0 || req.Options.Pull || to == nil {
+	if name := metacache.QueueName(g.addr); l.location.Process != 0 || req.Options.Pull || to == nil {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
 			"queue '%s' in vhost '%s' cannot be replayed: that needs a push consumer on a durable, non-exclusive queue", name, g.addr.Tenant)
 	}
@@ -254,7 +254,7 @@ func (r *replayReader) run() {
 		case <-r.stop:
 			return
 		case <-r.g.dropped:
-			r.to.Ended(kernel.Errorf(kernel.CodeDropped, "queue", view.QueueName(r.g.addr), "the queue was deleted"))
+			r.to.Ended(kernel.Errorf(kernel.CodeDropped, "queue", metacache.QueueName(r.g.addr), "the queue was deleted"))
 			return
 		case <-r.l.ctx.Done():
 			r.to.Ended(rpc.ErrNotLeader)

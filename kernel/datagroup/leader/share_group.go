@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -37,7 +37,7 @@ type shareGroup struct {
 }
 
 func noQueue(addr kernel.GroupAddress) error {
-	name := view.QueueName(addr)
+	name := metacache.QueueName(addr)
 	return kernel.Errorf(kernel.CodeNotFound, "queue", name, "no queue '%s' in vhost '%s'", name, addr.Tenant)
 }
 
@@ -158,7 +158,7 @@ func (l *Leader) spec(g *shareGroup) (*kernel.Topic, *catalog.Group) {
 // declaration returns the queue declaration of a share group, or nil.
 func (l *Leader) declaration(g *shareGroup) *kernel.Queue {
 	if topic, spec := l.spec(g); spec != nil {
-		return view.Declaration(topic, spec)
+		return metacache.Declaration(topic, spec)
 	}
 	return nil
 }

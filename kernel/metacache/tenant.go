@@ -1,4 +1,4 @@
-package view
+package metacache
 
 import (
 	"encoding/binary"

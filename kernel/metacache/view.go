@@ -1,6 +1,6 @@
-// Package view derives a node's routing tables, policies and permissions from its catalog
+// Package metacache derives a node's routing tables, policies and permissions from its catalog
 // replica. Every node has one View, which changes only when the replica applies a command.
-package view
+package metacache
 
 import (
 	"cmp"
