@@ -13,7 +13,7 @@ type TopicRoute struct {
 	// Exchange is the destination if ToExchange is set; otherwise the destination is MQTT.
 	ToExchange bool
 	Exchange   string
-	// Template gives each record's MQTT topic name or routing key; see route.ParseTemplate.
+	// Template gives each record's MQTT topic name or routing key; see routing.ParseTemplate.
 	Template string
 	QoS      uint8
 	Retain   bool // MQTT only

@@ -27,7 +27,7 @@ var allowedImports = []struct {
 	{"storage/record", nil},
 	{"storage", []string{"storage"}},
 	{"sharegroup", []string{"sharegroup"}},
-	{"kernel/route", []string{"kernel", "storage/codec", "metasvc/pmap"}},
+	{"kernel/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
 	{"metasvc", []string{"kernel", "kernel/kernelpb", "metasvc", "storage"}},
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},

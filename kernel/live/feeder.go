@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/live/livepb"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 )
 
 // stallBudget is the total time a publisher waits for subscribers with full buffers, and
@@ -30,8 +30,8 @@ type Receipt interface {
 }
 
 // HasReliableLink reports whether Feed may hold a Receipt for these subscriptions.
-func HasReliableLink(list []*route.Subscription) bool {
-	return slices.ContainsFunc(list, func(l *route.Subscription) bool { return l.Link != nil && l.QoS > 0 })
+func HasReliableLink(list []*routing.Subscription) bool {
+	return slices.ContainsFunc(list, func(l *routing.Subscription) bool { return l.Link != nil && l.QoS > 0 })
 }
 
 // Feeder delivers the messages of one publisher. It is not safe for concurrent use.
@@ -54,7 +54,7 @@ func NewFeeder(stop <-chan struct{}) Feeder { return Feeder{stop: stop} }
 // Feed delivers a message to matching subscriptions, on the caller's goroutine, and keeps no
 // reference to it. At a full buffer an at-most-once delivery is discarded. For any other, Feed
 // waits briefly, and a subscriber that is still full is disconnected. receipt may be nil.
-func (f *Feeder) Feed(tenant string, list []*route.Subscription, m *kernel.TransientMessage, receipt Receipt) {
+func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.TransientMessage, receipt Receipt) {
 	for _, l := range list {
 		if l.Link == nil {
 			f.deliver(l, m)
@@ -82,7 +82,7 @@ func (f *Feeder) Feed(tenant string, list []*route.Subscription, m *kernel.Trans
 }
 
 // deliver hands a message to a subscriber of this node.
-func (f *Feeder) deliver(l *route.Subscription, m *kernel.TransientMessage) {
+func (f *Feeder) deliver(l *routing.Subscription, m *kernel.TransientMessage) {
 	if l.Feed.Offer(m, l.Handle) {
 		return
 	}
@@ -93,13 +93,13 @@ func (f *Feeder) deliver(l *route.Subscription, m *kernel.TransientMessage) {
 }
 
 // mustDeliver reports whether both subscriber and publisher asked for reliable delivery.
-func mustDeliver(l *route.Subscription, m *kernel.TransientMessage) bool {
+func mustDeliver(l *routing.Subscription, m *kernel.TransientMessage) bool {
 	return l.QoS > 0 && !AtMostOnce(m.Record)
 }
 
 // awaitSpace waits for buffer space and delivers the message. It reports false if the wait
 // budget or the attempts run out.
-func (f *Feeder) awaitSpace(l *route.Subscription, m *kernel.TransientMessage) bool {
+func (f *Feeder) awaitSpace(l *routing.Subscription, m *kernel.TransientMessage) bool {
 	begin := time.Now()
 	left := f.stalls.left(begin)
 	if left < freeWait {

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 )
 
 // inbox is a subscriber with a bounded buffer.
@@ -56,12 +56,12 @@ func (in *inbox) drain() {
 }
 
 // slowFeed returns a QoS 1 subscription of an inbox.
-func slowFeed(in *inbox) *route.Subscription {
-	return &route.Subscription{QoS: 1, Feed: &route.Feed{To: in, Out: new(atomic.Uint64), OutBytes: new(atomic.Uint64), Discards: kernel.NewDiscards(zerolog.Nop())}}
+func slowFeed(in *inbox) *routing.Subscription {
+	return &routing.Subscription{QoS: 1, Feed: &routing.Feed{To: in, Out: new(atomic.Uint64), OutBytes: new(atomic.Uint64), Discards: kernel.NewDiscards(zerolog.Nop())}}
 }
 
 // feeder publishes to subscribers and measures the time taken.
-func feeder(c *Feeder, to ...*route.Subscription) func(headers ...kernel.Header) time.Duration {
+func feeder(c *Feeder, to ...*routing.Subscription) func(headers ...kernel.Header) time.Duration {
 	return func(headers ...kernel.Header) time.Duration {
 		begin := time.Now()
 		c.Feed("/", to, &kernel.TransientMessage{Record: &kernel.Record{Headers: headers}}, nil)
@@ -107,7 +107,7 @@ func TestSlowNonDurableSubscriber(t *testing.T) {
 func TestPublisherWaitBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := new(Feeder)
-		var stalled []*route.Subscription
+		var stalled []*routing.Subscription
 		for range 20 {
 			stalled = append(stalled, slowFeed(fullInbox(0)))
 		}

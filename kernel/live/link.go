@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/live/livepb"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 )
 
 const (
@@ -52,7 +52,7 @@ type link struct {
 // remoteFilter is a filter of the other process.
 type remoteFilter struct {
 	tenant *metacache.Tenant
-	entry  *route.Subscription
+	entry  *routing.Subscription
 	stale  bool // the current stream has not sent it
 }
 
@@ -274,7 +274,7 @@ func (l *link) putFilter(f *livepb.Filter) {
 	if !ok {
 		return
 	}
-	entry := &route.Subscription{ID: l.s.ids.Add(1), Filter: string(f.Text), Handle: f.Id, Link: l}
+	entry := &routing.Subscription{ID: l.s.ids.Add(1), Filter: string(f.Text), Handle: f.Id, Link: l}
 	if old := l.filters[f.Id]; old != nil {
 		t, entry.ID = old.tenant, old.entry.ID
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 )
 
 // receipt counts its holds.
@@ -24,13 +24,13 @@ func newTestLink() *link {
 	return &link{s: s, up: true, wake: make(chan struct{}, 1), lost: make(map[uint64]struct{}), watchdog: time.AfterFunc(time.Hour, func() {})}
 }
 
-func feed(size int, r Receipt, to ...*route.Subscription) {
+func feed(size int, r Receipt, to ...*routing.Subscription) {
 	new(Feeder).Feed("/", to, &kernel.TransientMessage{Name: "t", Record: &kernel.Record{Value: make([]byte, size)}}, r)
 }
 
 func TestOneCopyPerNode(t *testing.T) {
 	a, b, r := newTestLink(), newTestLink(), &receipt{}
-	feed(1, r, &route.Subscription{Link: a, Handle: 2}, &route.Subscription{Link: b, Handle: 2}, &route.Subscription{Link: a, Handle: 4, QoS: 1})
+	feed(1, r, &routing.Subscription{Link: a, Handle: 2}, &routing.Subscription{Link: b, Handle: 2}, &routing.Subscription{Link: a, Handle: 4, QoS: 1})
 	for l, want := range map[*link][]uint64{a: {2, 4}, b: {2}} {
 		if got := l.next().Messages; len(got) != 1 || !slices.Equal(got[0].Filters, want) {
 			t.Errorf("sent %v, want one message for the filters %v", got, want)
@@ -46,7 +46,7 @@ func TestOneCopyPerNode(t *testing.T) {
 
 func TestBrokenLinkReportsLossBeforeLaterMessages(t *testing.T) {
 	l, r := newTestLink(), &receipt{}
-	inFlight, whileDown, atMostOnce := &route.Subscription{Link: l, Handle: 2, QoS: 1}, &route.Subscription{Link: l, Handle: 4, QoS: 1}, &route.Subscription{Link: l, Handle: 6}
+	inFlight, whileDown, atMostOnce := &routing.Subscription{Link: l, Handle: 2, QoS: 1}, &routing.Subscription{Link: l, Handle: 4, QoS: 1}, &routing.Subscription{Link: l, Handle: 6}
 	feed(1, r, inFlight)
 	l.next()
 	l.reset()
@@ -68,9 +68,9 @@ func TestBrokenLinkReportsLossBeforeLaterMessages(t *testing.T) {
 func TestFullLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLink()
-		reliable := &route.Subscription{Link: l, Handle: 2, QoS: 1}
+		reliable := &routing.Subscription{Link: l, Handle: 2, QoS: 1}
 		feed(linkBytes, nil, reliable)
-		feed(1, nil, &route.Subscription{Link: l, Handle: 4})
+		feed(1, nil, &routing.Subscription{Link: l, Handle: 4})
 		go feed(1, nil, reliable)
 		synctest.Wait()
 		if l.next(); l.next() != nil {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -23,7 +23,7 @@ type Spec struct {
 
 // Subscription is a non-durable subscription of this node.
 type Subscription struct {
-	entry  route.Subscription
+	entry  routing.Subscription
 	filter *filter
 	since  uint64 // the first version of the filter set that includes it
 }
@@ -49,9 +49,9 @@ const plainBit = 1
 // on this node reach it at once, and those on other nodes after the next Sync.
 func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	t, counters := c.Tenant(), c.Counters()
-	sub := &Subscription{entry: route.Subscription{
+	sub := &Subscription{entry: routing.Subscription{
 		Filter: spec.Filter, QoS: spec.QoS, Handle: spec.Handle, MayRead: c.MayReadPlain,
-		Feed: &route.Feed{
+		Feed: &routing.Feed{
 			To: spec.To, Out: &counters.Out, OutBytes: &counters.OutBytes,
 			Discards: s.cfg.Discards, Tenant: t.Name(), Client: c.Info().ClientID,
 		},

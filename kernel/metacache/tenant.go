@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
@@ -24,14 +24,14 @@ type Tenant struct {
 	routes   atomic.Pointer[pmap.Map[*catalog.Group]] // by route name
 
 	mu    sync.Mutex // serializes stores to table
-	table atomic.Pointer[route.Table]
+	table atomic.Pointer[routing.Table]
 }
 
 // Name returns the tenant's name.
 func (t *Tenant) Name() string { return t.name }
 
 // Table returns the current routing table.
-func (t *Tenant) Table() *route.Table { return t.table.Load() }
+func (t *Tenant) Table() *routing.Table { return t.table.Load() }
 
 // Home returns the data group that holds the tenant's MQTT state and Kafka consumer groups.
 func (t *Tenant) Home() kernel.Location { return kernel.Location{Group: t.home} }
@@ -55,21 +55,21 @@ func (t *Tenant) Group(addr kernel.GroupAddress) (*catalog.Group, bool) {
 func (t *Tenant) Routes() pmap.Map[*catalog.Group] { return *t.routes.Load() }
 
 // PutSubscription adds a non-durable subscription to this node's table.
-func (t *Tenant) PutSubscription(s *route.Subscription) {
+func (t *Tenant) PutSubscription(s *routing.Subscription) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.table.Store(t.Table().PutSubscription(s))
 }
 
 // DropSubscription undoes PutSubscription.
-func (t *Tenant) DropSubscription(s *route.Subscription) {
+func (t *Tenant) DropSubscription(s *routing.Subscription) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.table.Store(t.Table().DropSubscription(s))
 }
 
 // setTable replaces the table but keeps its non-durable subscriptions.
-func (t *Tenant) setTable(next *route.Table) {
+func (t *Tenant) setTable(next *routing.Table) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.table.Store(next.WithSubscriptionsOf(t.Table()))

@@ -5,7 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
@@ -22,7 +22,7 @@ type update struct {
 
 // draft is the next state of a Tenant.
 type draft struct {
-	table         *route.Table
+	table         *routing.Table
 	routes        pmap.Map[*catalog.Group]
 	policyChanged bool
 }
@@ -31,7 +31,7 @@ type draft struct {
 func (u *update) draft(tenant string) *draft {
 	t, ok := u.tenants[tenant]
 	if !ok {
-		return &draft{table: route.New(tenant)}
+		return &draft{table: routing.New(tenant)}
 	}
 	if u.drafts[t] == nil {
 		u.drafts[t] = &draft{table: t.Table(), routes: t.Routes()}
@@ -48,7 +48,7 @@ func (u *update) rebuild() {
 	}
 	u.after.Tenants(func(t *kernel.Tenant) {
 		u.putTenant(t.Name)
-		*u.draft(t.Name) = draft{table: route.New(t.Name), policyChanged: true}
+		*u.draft(t.Name) = draft{table: routing.New(t.Name), policyChanged: true}
 	})
 	u.after.Exchanges(func(x *kernel.Exchange) { u.apply(catalog.PutExchange{Exchange: *x}) })
 	u.after.Topics(func(t *kernel.Topic) { u.putTopic(t.ID) })
@@ -107,7 +107,7 @@ func (u *update) putTenant(name string) {
 		return
 	}
 	t := &Tenant{view: u.view, name: name, home: spec.Home, created: created(u.after, name)}
-	t.table.Store(route.New(name))
+	t.table.Store(routing.New(name))
 	t.routes.Store(&pmap.Map[*catalog.Group]{})
 	u.copyTenants()
 	u.tenants[name] = t
@@ -123,7 +123,7 @@ func (u *update) copyTenants() {
 
 func (u *update) dropTenant(name string) {
 	if t, ok := u.tenants[name]; ok {
-		*u.draft(name) = draft{table: route.New(name)}
+		*u.draft(name) = draft{table: routing.New(name)}
 		t.dropped.Store(true)
 		u.access = true
 		u.copyTenants()
@@ -134,7 +134,7 @@ func (u *update) dropTenant(name string) {
 func (u *update) putTopic(id kernel.TopicID) {
 	if t, ok := u.after.TopicByID(id); ok {
 		d := u.draft(t.Tenant)
-		d.table = d.table.PutTopic(&route.Topic{Topic: t, Created: u.after.TopicCreated(id), Subscribed: subscribed(u.after, t)})
+		d.table = d.table.PutTopic(&routing.Topic{Topic: t, Created: u.after.TopicCreated(id), Subscribed: subscribed(u.after, t)})
 	}
 }
 
@@ -212,7 +212,7 @@ func (u *update) loadPolicies(t *Tenant, d *draft) {
 }
 
 // withAlternate gives an exchange the alternate exchange that its policy names.
-func withAlternate(table *route.Table, set *policy.Set, exchange string) *route.Table {
+func withAlternate(table *routing.Table, set *policy.Set, exchange string) *routing.Table {
 	v, _ := policy.Value(set.Exchange(exchange), policy.AlternateExchange)
 	alternate, _ := v.(string)
 	return table.SetAlternate(exchange, alternate)

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -34,8 +34,8 @@ func dump(v *View) string {
 		})
 		table.AllBindings(func(bd kernel.Binding) { fmt.Fprintln(&b, bd) })
 		table.Exchanges(func(x kernel.Exchange) {
-			var m route.Match
-			table.Route(&m, x.Name, &route.Message{Key: "k"}) // shows the alternate exchange
+			var m routing.Match
+			table.Route(&m, x.Name, &routing.Message{Key: "k"}) // shows the alternate exchange
 			fmt.Fprintln(&b, x, len(m.Topics))
 		})
 		t.Routes().Each(func(g *catalog.Group) { fmt.Fprintln(&b, g.Address, g.Created) })
@@ -115,11 +115,11 @@ func TestRebuildKeepsTenantAndSubscriptions(t *testing.T) {
 	v := New()
 	commit(v, catalog.PutTenant{Tenant: kernel.Tenant{Name: "/"}})
 	tenant, _ := v.Tenant("/")
-	tenant.PutSubscription(&route.Subscription{ID: 1, Filter: "a/+"})
+	tenant.PutSubscription(&routing.Subscription{ID: 1, Filter: "a/+"})
 	commit(v, catalog.PutExchange{Exchange: kernel.Exchange{Tenant: "/", Name: "x", Type: kernel.Direct}})
 	v.Apply(v.State(), v.State(), nil)
-	var m route.Match
-	tenant.Table().RouteName(&m, "a/b", &route.Message{})
+	var m routing.Match
+	tenant.Table().RouteName(&m, "a/b", &routing.Message{})
 	if now, _ := v.Tenant("/"); now != tenant || len(m.Live) != 1 {
 		t.Errorf("after a rebuild: same tenant %v with %d subscriptions, want true with 1", now == tenant, len(m.Live))
 	}

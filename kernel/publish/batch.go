@@ -9,14 +9,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // logCache holds the routes of recent partitions for one table and directory.
 type logCache struct {
-	table  *route.Table
+	table  *routing.Table
 	dir    *auth.Directory
 	routes map[datagroup.Partition]*logRoute
 }
@@ -27,10 +27,10 @@ const maxLogRoutes = 1024
 // logRoute is where the batches for one partition go.
 type logRoute struct {
 	err    error
-	topic  *route.Topic
+	topic  *routing.Topic
 	target target  // the partition, and the topic of stored MQTT subscriptions if it is in that group
 	copy   *target // that topic, if it is in another group
-	live   []*route.Subscription
+	live   []*routing.Subscription
 
 	identified bool // a binding adds the publisher's identity to the topic's records
 }
@@ -100,7 +100,7 @@ func (p *Publisher) byPartition(kt *kernel.Topic, partition int32) *logRoute {
 	return to
 }
 
-func (p *Publisher) resolvePartition(table *route.Table, name string, part datagroup.Partition) *logRoute {
+func (p *Publisher) resolvePartition(table *routing.Table, name string, part datagroup.Partition) *logRoute {
 	if err := p.client.Allow(kernel.Write, topology.KindTopic, name); err != nil {
 		return &logRoute{err: err}
 	}
@@ -125,7 +125,7 @@ func (p *Publisher) resolvePartition(table *route.Table, name string, part datag
 var decompressor = &record.Decompressor{}
 
 // feedBatch hands the records of a batch to the non-durable subscriptions to its topic.
-func (p *Publisher) feedBatch(list []*route.Subscription, name string, batch []byte) {
+func (p *Publisher) feedBatch(list []*routing.Subscription, name string, batch []byte) {
 	var it record.Iter
 	if err := it.Reset(batch, decompressor); err != nil {
 		p.s.cfg.Discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: p.tenant.Name(), Topic: name, Err: err})

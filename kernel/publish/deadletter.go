@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -74,7 +74,7 @@ func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f
 	state := &f.Letters[i]
 	l, table := newLetter(f, state, s.cfg.Now().Unix(), s.cfg.Tables), t.Table()
 	msg := l.message(s.cfg.Tables, from)
-	var m route.Match
+	var m routing.Match
 	table.Route(&m, l.exchange, &msg) // a missing exchange matches nothing
 	cycle := removeCycles(&m, l.deaths)
 	if len(m.Live) > 0 && !state.Offered {
@@ -104,17 +104,17 @@ func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f
 
 // removeCycles removes the topics with which a dead letter would form a cycle, and reports whether
 // there were any.
-func removeCycles(m *route.Match, deaths []kernel.Death) bool {
+func removeCycles(m *routing.Match, deaths []kernel.Death) bool {
 	before := len(m.Topics)
-	m.Topics = slices.DeleteFunc(m.Topics, func(topic *route.Topic) bool {
+	m.Topics = slices.DeleteFunc(m.Topics, func(topic *routing.Topic) bool {
 		return topic.Kind != kernel.Filter && kernel.DeathCycle(deaths, topic.Name)
 	})
 	return len(m.Topics) < before
 }
 
 // wouldRoute reports whether a dead letter would have a target if its sender had all permissions.
-func wouldRoute(table *route.Table, exchange string, msg route.Message, deaths []kernel.Death) bool {
-	var m route.Match
+func wouldRoute(table *routing.Table, exchange string, msg routing.Message, deaths []kernel.Death) bool {
+	var m routing.Match
 	msg.Sender = nil
 	table.Route(&m, exchange, &msg)
 	removeCycles(&m, deaths)
@@ -136,9 +136,9 @@ func (s *Service) reportDeniedDeadLetter(tenant, user, queue, exchange, key stri
 // storeDeadLetter appends a dead letter to the targets that an earlier attempt did not reach.
 // At-least-once dead letters are appended to each target separately, so that a rejection
 // identifies its target.
-func (s *Service) storeDeadLetter(l *letter, f *store.DeadLetterBatch, i int, revision uint64, topics []*route.Topic, delayed []target) {
+func (s *Service) storeDeadLetter(l *letter, f *store.DeadLetterBatch, i int, revision uint64, topics []*routing.Topic, delayed []target) {
 	reached := f.Letters[i].Reached
-	topics = slices.DeleteFunc(topics, func(t *route.Topic) bool { return slices.Contains(reached, t.ID) })
+	topics = slices.DeleteFunc(topics, func(t *routing.Topic) bool { return slices.Contains(reached, t.ID) })
 	c, width := &deadLetterCompletion{s: s, f: f, i: i}, max(len(topics), 1)
 	if f.Limits.AtLeastOnce {
 		width = 1

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/codec"
 )
@@ -87,18 +87,18 @@ func readDelayEnvelope(v *kernel.View) (e delayEnvelope, ok bool) {
 // enter schedules the message's next level, counted from the given time, and returns
 // it. The last level is rounded up, so a message is never early.
 func (e *delayEnvelope) enter(from int64) (level int) {
-	level, exact := slices.BinarySearch(route.DelayLevels, e.due-from)
+	level, exact := slices.BinarySearch(routing.DelayLevels, e.due-from)
 	if !exact && level > 0 {
 		level--
 	}
-	e.leave = from + route.DelayLevels[level]
+	e.leave = from + routing.DelayLevels[level]
 	return level
 }
 
 // holdBack returns an append for each delayed exchange that holds back a message.
 // Their records alias r.
-func (s *Service) holdBack(table *route.Table, m *route.Match, r *kernel.Record, key string, more []string, from topology.Sender) (targets []target) {
-	topic, ok := table.Topic(kernel.Delay, route.DelayTopic)
+func (s *Service) holdBack(table *routing.Table, m *routing.Match, r *kernel.Record, key string, more []string, from topology.Sender) (targets []target) {
+	topic, ok := table.Topic(kernel.Delay, routing.DelayTopic)
 	if !ok { // it is created with the first delayed exchange, and deleted only with the tenant
 		return nil
 	}
@@ -138,7 +138,7 @@ func (s *Service) holdBack(table *route.Table, m *route.Match, r *kernel.Record,
 }
 
 // levelTarget returns the append of r to a level.
-func (s *Service) levelTarget(topic *route.Topic, level int, r *kernel.Record) target {
+func (s *Service) levelTarget(topic *routing.Topic, level int, r *kernel.Record) target {
 	cached, ok := s.delayTargets.Load(topic.ID)
 	if !ok {
 		levels := make([]target, topic.Partitions)

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -27,12 +27,12 @@ type delayer struct {
 	ctx    context.Context
 	t      *metacache.Tenant
 	leader *leader.Leader
-	topic  *route.Topic
+	topic  *routing.Topic
 	levels []delayLevel
 	wake   chan struct{} // signaled by an append to an empty level
 }
 
-func newDelayer(ctx context.Context, s *Service, t *metacache.Tenant, l *leader.Leader, topic *route.Topic) *delayer {
+func newDelayer(ctx context.Context, s *Service, t *metacache.Tenant, l *leader.Leader, topic *routing.Topic) *delayer {
 	return &delayer{s: s, ctx: ctx, t: t, leader: l, topic: topic, levels: make([]delayLevel, topic.Partitions), wake: make(chan struct{}, 1)}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 )
 
 // letter is a dead letter being published.
@@ -182,8 +182,8 @@ func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
 }
 
 // message returns the input to routing: all of the dead letter's keys and its typed headers.
-func (l *letter) message(tables Tables, from route.Sender) route.Message {
-	msg := route.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from, DeadLetter: true}
+func (l *letter) message(tables Tables, from routing.Sender) routing.Message {
+	msg := routing.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from, DeadLetter: true}
 	if l.table != nil {
 		if of := tables.Fields(l.table); of != nil {
 			msg.Fields = &deadFields{of: of, death: l.record.Headers}

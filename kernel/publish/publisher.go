@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -73,8 +73,8 @@ func (s *Service) System(t *metacache.Tenant, done kernel.Completion) *Publisher
 
 // HasReaders reports whether a binding, or a subscription on any node, matches a $SYS topic.
 func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
-	var m route.Match
-	t.Table().RouteName(&m, topic, &route.Message{System: true})
+	var m routing.Match
+	t.Table().RouteName(&m, topic, &routing.Message{System: true})
 	return m.Dynamic || len(m.Topics)+len(m.Live) > 0
 }
 

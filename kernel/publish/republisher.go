@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -82,7 +82,7 @@ func (m routedRecord) mustRetry() bool { return m.err != nil && !m.unusable }
 // compiledRoute is a route with its parsed template. It is immutable.
 type compiledRoute struct {
 	*kernel.TopicRoute
-	template *route.Template
+	template *routing.Template
 }
 
 func newRepublisher(ctx context.Context, cancel context.CancelFunc, s *Service, t *metacache.Tenant, l *leader.Leader, g *catalog.Group) *republisher {
@@ -222,7 +222,7 @@ func (p *republisher) currentRoute() (*compiledRoute, error) {
 		return nil, p.ctx.Err()
 	}
 	if p.route == nil || p.route.TopicRoute != g.Route {
-		template, err := route.ParseTemplate(g.Route.Template, !g.Route.ToExchange)
+		template, err := routing.ParseTemplate(g.Route.Template, !g.Route.ToExchange)
 		if err != nil {
 			return nil, err
 		}

@@ -5,27 +5,27 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// rewrite is the immutable change that binding options (route.Options) make to the records
+// rewrite is the immutable change that binding options (routing.Options) make to the records
 // of one route. The topic gets its own copy of each record, so other targets never see
 // the change.
 type rewrite struct {
-	topic   *route.Topic
+	topic   *routing.Topic
 	key     []byte          // nil keeps the publisher's key
 	headers []kernel.Header // appended
 }
 
 // compileFor is compile with the binding options applied for a client.
-func (s *Service) compileFor(c *topology.Client, table *route.Table, m route.Match, key, name string) *resolvedRoute {
+func (s *Service) compileFor(c *topology.Client, table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	if len(m.Options) == 0 {
 		return s.compile(table, m, key, name)
 	}
-	m.Topics = slices.DeleteFunc(slices.Clone(m.Topics), func(t *route.Topic) bool {
-		return slices.ContainsFunc(m.Options, func(o route.TopicOptions) bool { return o.Topic == t })
+	m.Topics = slices.DeleteFunc(slices.Clone(m.Topics), func(t *routing.Topic) bool {
+		return slices.ContainsFunc(m.Options, func(o routing.TopicOptions) bool { return o.Topic == t })
 	})
 	to := s.compile(table, m, key, name)
 	to.matched += len(m.Options)
@@ -37,13 +37,13 @@ func (s *Service) compileFor(c *topology.Client, table *route.Table, m route.Mat
 	return to
 }
 
-func newRewrite(c *topology.Client, o route.TopicOptions, name string) rewrite {
+func newRewrite(c *topology.Client, o routing.TopicOptions, name string) rewrite {
 	w := rewrite{topic: o.Topic}
 	user, client := c.Identity().User, c.Info().ClientID
 	switch levels := strings.Split(name, "/"); {
-	case o.Key == route.KeyClientID && client != "":
+	case o.Key == routing.KeyClientID && client != "":
 		w.key = []byte(client)
-	case o.Key == route.KeyUser && user != "":
+	case o.Key == routing.KeyUser && user != "":
 		w.key = []byte(user)
 	case o.Key > 0 && int(o.Key) <= len(levels):
 		w.key = []byte(levels[o.Key-1])
@@ -64,7 +64,7 @@ func (s *Service) appendRewrites(revision uint64, targets []target, rewrites []r
 		if w.key != nil {
 			partitionKey = w.key
 		}
-		to := s.targets(revision, []*route.Topic{w.topic}, partitionKey)[0]
+		to := s.targets(revision, []*routing.Topic{w.topic}, partitionKey)[0]
 		to.rewrite = w
 		targets = append(targets, to)
 	}

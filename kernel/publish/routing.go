@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/live"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -19,15 +19,15 @@ type resolvedRoute struct {
 	targets      []target  // one per data group
 	delayed      []target  // one per delayed exchange; only in dynamic results
 	rewrites     []rewrite // their topics are in targets but not in partitioned
-	live         []*route.Subscription
+	live         []*routing.Subscription
 	key          string // routing key or topic name
 	name         string // topic name that live subscribers see
 	matched      int
-	partitioned  []*route.Topic // all topics, if any has several partitions; nil else
-	reliableLink bool           // see live.HasReliableLink
-	dynamic      bool           // it depends on the whole message, see Publisher.dynamic
-	noQueue      bool           // to the default exchange, and no queue has that name
-	revision     uint64         // of the table
+	partitioned  []*routing.Topic // all topics, if any has several partitions; nil else
+	reliableLink bool             // see live.HasReliableLink
+	dynamic      bool             // it depends on the whole message, see Publisher.dynamic
+	noQueue      bool             // to the default exchange, and no queue has that name
+	revision     uint64           // of the table
 	err          error
 	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
 }
@@ -46,7 +46,7 @@ func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record) []target {
 
 // compile builds a route from a match. key selects the partition unless the record has
 // its own key.
-func (s *Service) compile(table *route.Table, m route.Match, key, name string) *resolvedRoute {
+func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
 	p.revision, p.reliableLink = table.Revision(), live.HasReliableLink(m.Live)
 	p.targets = s.targets(p.revision, m.Topics, []byte(key))
@@ -61,7 +61,7 @@ func (s *Service) compile(table *route.Table, m route.Match, key, name string) *
 // routeCache caches recent routes and errors for one table and directory. Lookups do
 // not allocate. Collisions replace entries and grow the cache up to maxSlots.
 type routeCache struct {
-	table *route.Table
+	table *routing.Table
 	dir   *auth.Directory
 	slots []cacheSlot // a power of two of them
 }
@@ -82,7 +82,7 @@ type cacheSlot struct {
 var cacheSeed = maphash.MakeSeed()
 
 // slot returns a route's cache slot, which is empty on a miss.
-func (c *routeCache) slot(table *route.Table, dir *auth.Directory, byName bool, exchange, key string) *cacheSlot {
+func (c *routeCache) slot(table *routing.Table, dir *auth.Directory, byName bool, exchange, key string) *cacheSlot {
 	if c.table != table || c.dir != dir {
 		c.table, c.dir = table, dir
 		if c.slots == nil {
@@ -115,7 +115,7 @@ func (s *cacheSlot) fill(p *resolvedRoute, byName bool, exchange, key string) *r
 func cacheable(err error) bool { return kernel.CodeOf(err) != kernel.CodeAccessRefused }
 
 // byKey returns the cached route for a publish to an exchange.
-func (p *Publisher) byKey(table *route.Table, exchange, key string) *resolvedRoute {
+func (p *Publisher) byKey(table *routing.Table, exchange, key string) *resolvedRoute {
 	s := p.cache.slot(table, p.s.cfg.View.Directory(), false, exchange, key)
 	if s.resolved == nil {
 		return s.fill(p.s.resolveKey(p.client, table, exchange, strings.Clone(key)), false, exchange, key)
@@ -125,7 +125,7 @@ func (p *Publisher) byKey(table *route.Table, exchange, key string) *resolvedRou
 
 // resolveKey resolves a publish to an exchange. It checks permission before existence,
 // so that a refusal reveals nothing.
-func (s *Service) resolveKey(c *topology.Client, table *route.Table, exchange, key string) *resolvedRoute {
+func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange, key string) *resolvedRoute {
 	if err := c.Allow(kernel.Write, topology.KindExchange, exchange); err != nil {
 		return &resolvedRoute{err: err}
 	}
@@ -133,8 +133,8 @@ func (s *Service) resolveKey(c *topology.Client, table *route.Table, exchange, k
 		return &resolvedRoute{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
 			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.Tenant().Name())}
 	}
-	var m route.Match
-	if !table.Route(&m, exchange, &route.Message{Key: key, Sender: c.Sender()}) {
+	var m routing.Match
+	if !table.Route(&m, exchange, &routing.Message{Key: key, Sender: c.Sender()}) {
 		return &resolvedRoute{err: topology.NoExchange(c.Tenant().Name(), exchange)}
 	}
 	if err := c.AllowKeys(table, exchange, key); err != nil {
@@ -158,25 +158,25 @@ func (s *Service) CheckDestinations(c *topology.Client, list []kernel.Destinatio
 }
 
 // missesQueue reports whether a publish to the default exchange matched no queue.
-func missesQueue(exchange string, m *route.Match) bool {
-	return exchange == kernel.ExchangeDefault && !slices.ContainsFunc(m.Topics, func(t *route.Topic) bool { return t.Kind == kernel.Plain })
+func missesQueue(exchange string, m *routing.Match) bool {
+	return exchange == kernel.ExchangeDefault && !slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
 }
 
 // resolveName resolves a publish to an MQTT topic.
-func (s *Service) resolveName(c *topology.Client, table *route.Table, name string) *resolvedRoute {
+func (s *Service) resolveName(c *topology.Client, table *routing.Table, name string) *resolvedRoute {
 	if err := c.AllowName(name); err != nil {
 		return &resolvedRoute{err: err}
 	}
-	var m route.Match
+	var m routing.Match
 	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok {
 		if err := c.AllowReply(queue); err != nil {
 			return &resolvedRoute{err: err}
 		}
 		if topic, ok := table.Topic(kernel.Plain, queue); ok && !topic.Internal {
-			m.Topics = []*route.Topic{topic}
+			m.Topics = []*routing.Topic{topic}
 		}
 	} else {
-		table.RouteName(&m, name, &route.Message{Sender: c.Sender()})
+		table.RouteName(&m, name, &routing.Message{Sender: c.Sender()})
 	}
 	p := s.compileFor(c, table, m, name, name)
 	p.traffic = s.countersOf(c.Tenant().Name(), kernel.ExchangeTopic)
@@ -184,7 +184,7 @@ func (s *Service) resolveName(c *topology.Client, table *route.Table, name strin
 }
 
 // byName returns the cached route for a publish to an MQTT topic.
-func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
+func (p *Publisher) byName(table *routing.Table, name string) *resolvedRoute {
 	if len(name) > maxCachedName {
 		return p.s.resolveName(p.client, table, name)
 	}
@@ -199,19 +199,19 @@ func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
 // dynamic resolves routes that depend on more than the routing key. It caches target
 // sets and reuses its buffers, so a repeated route does not allocate.
 type dynamic struct {
-	msg    route.Message
-	match  route.Match
+	msg    routing.Message
+	match  routing.Match
 	to     resolvedRoute // valid until the next call
 	name   string        // MQTT topic name of the message; empty for a publish to an exchange
 	s      *Service
 	client *topology.Client // nil for the broker's own messages
 
-	table *route.Table
+	table *routing.Table
 	known []dynamicRoute // hash table by topic set; length is a power of two
 }
 
 type dynamicRoute struct {
-	topics   []*route.Topic
+	topics   []*routing.Topic
 	resolved *resolvedRoute
 }
 
@@ -219,7 +219,7 @@ const dynamicSlots = 64
 
 // toExchange resolves a publish to an existing exchange. The result is valid until the
 // next call.
-func (d *dynamic) toExchange(table *route.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
+func (d *dynamic) toExchange(table *routing.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
 	d.begin(r)
 	d.msg.Key, d.msg.More, d.msg.Fields = key, opt.Keys, opt.Fields
 	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
@@ -227,7 +227,7 @@ func (d *dynamic) toExchange(table *route.Table, exchange, key string, r *kernel
 }
 
 // toName is toExchange for an MQTT topic name.
-func (d *dynamic) toName(table *route.Table, name string, r *kernel.Record) *resolvedRoute {
+func (d *dynamic) toName(table *routing.Table, name string, r *kernel.Record) *resolvedRoute {
 	d.begin(r)
 	d.name = name
 	table.RouteName(&d.match, name, &d.msg)
@@ -246,7 +246,7 @@ func (d *dynamic) begin(r *kernel.Record) {
 }
 
 // resolve builds the route from the current match.
-func (d *dynamic) resolve(table *route.Table, exchange, key string) *resolvedRoute {
+func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedRoute {
 	m := &d.match
 	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: missesQueue(exchange, m)}
 	d.to.revision, d.to.reliableLink = table.Revision(), live.HasReliableLink(m.Live)
@@ -276,7 +276,7 @@ func (d *dynamic) resolve(table *route.Table, exchange, key string) *resolvedRou
 	at := &d.known[hashTopics(m.Topics)%dynamicSlots]
 	if !slices.Equal(at.topics, m.Topics) {
 		topics := slices.Clone(m.Topics)
-		*at = dynamicRoute{topics, d.s.compile(table, route.Match{Topics: topics}, "", "")}
+		*at = dynamicRoute{topics, d.s.compile(table, routing.Match{Topics: topics}, "", "")}
 	}
 	d.to.targets, d.to.partitioned = at.resolved.targets, at.resolved.partitioned
 	if d.to.partitioned != nil {
@@ -285,7 +285,7 @@ func (d *dynamic) resolve(table *route.Table, exchange, key string) *resolvedRou
 	return &d.to
 }
 
-func hashTopics(topics []*route.Topic) (h uint64) {
+func hashTopics(topics []*routing.Topic) (h uint64) {
 	for _, t := range topics {
 		h = (h ^ binary.LittleEndian.Uint64(t.ID[:])) * 0x9e3779b97f4a7c15
 	}

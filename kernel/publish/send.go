@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/retained"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -261,7 +261,7 @@ type target struct {
 
 // targets returns one target for each data group of the partitions that key selects, as it does
 // for Kafka producers. The in-memory groups come last. The topics existed at revision.
-func (s *Service) targets(revision uint64, topics []*route.Topic, key []byte) (list []target) {
+func (s *Service) targets(revision uint64, topics []*routing.Topic, key []byte) (list []target) {
 	for _, t := range topics {
 		index := int32(choose(key, int(t.Partitions)))
 		loc := t.LocationOf(index)

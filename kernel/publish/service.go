@@ -21,7 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -156,7 +156,7 @@ var closed = func() <-chan struct{} {
 }()
 
 // offer delivers a message to non-durable subscribers without waiting for buffer space.
-func offer(t *metacache.Tenant, list []*route.Subscription, name string, r *kernel.Record) {
+func offer(t *metacache.Tenant, list []*routing.Subscription, name string, r *kernel.Record) {
 	if len(list) > 0 {
 		feeder := live.NewFeeder(closed)
 		feeder.Feed(t.Name(), list, &kernel.TransientMessage{Name: name, Record: r}, nil)

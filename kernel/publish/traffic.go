@@ -4,7 +4,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -31,7 +31,7 @@ func (s *Service) pruneTraffic(state *catalog.State) {
 	s.Traffic(func(tenant, exchange string, _, _ uint64) {
 		_, hasTenant := state.Tenant(tenant)
 		_, declared := state.Exchange(tenant, exchange)
-		_, predeclared := route.PredeclaredType(exchange)
+		_, predeclared := routing.PredeclaredType(exchange)
 		if !hasTenant || !declared && !predeclared && exchange != "" {
 			s.traffic.Delete(exchangeKey{tenant, exchange})
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -49,7 +49,7 @@ func (s *Service) updateWorkers() {
 	old := s.workers
 	s.workers = make(map[workerKey]*worker, len(old))
 	// place returns a new worker and its context if this node leads the topic and has none for it.
-	place := func(key workerKey, topic *route.Topic, created uint64) (*worker, context.Context) {
+	place := func(key workerKey, topic *routing.Topic, created uint64) (*worker, context.Context) {
 		v, _ := s.leaders.Load(topic.Location)
 		l, ok := v.(*leader.Leader)
 		if !ok || l.Context().Err() != nil {
@@ -66,7 +66,7 @@ func (s *Service) updateWorkers() {
 	}
 	for _, t := range s.cfg.View.Tenants() {
 		table := t.Table()
-		if topic, ok := table.Topic(kernel.Delay, route.DelayTopic); ok {
+		if topic, ok := table.Topic(kernel.Delay, routing.DelayTopic); ok {
 			key := workerKey{tenant: t.Name()}
 			if w, ctx := place(key, topic, topic.Created); w != nil {
 				s.start(key, w, newDelayer(ctx, s, t, w.leader, topic).run)

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -14,7 +14,7 @@ func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
 	if err := checkBinding(b); err != nil {
 		return err
 	}
-	return route.CheckBinding(kind, b)
+	return routing.CheckBinding(kind, b)
 }
 
 func checkBinding(b *kernel.Binding) error {
@@ -39,7 +39,7 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		if err != nil {
 			return err
 		}
-		if err := route.CheckBinding(x.RoutingType(), &b); err != nil || ch.state.HasBinding(&binding) {
+		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil || ch.state.HasBinding(&binding) {
 			return err
 		}
 		if limit := c.s.cfg.Limits.Bindings; c.tenant.Table().Bindings() >= limit {

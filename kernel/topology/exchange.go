@@ -7,14 +7,14 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // CheckExchange validates a new exchange as DeclareExchange does. Errors: CodeInvalid,
 // CodeInvalidName, CodeAccessRefused.
 func CheckExchange(x *kernel.Exchange) error {
-	if err := route.CheckExchange(x); err != nil {
+	if err := routing.CheckExchange(x); err != nil {
 		return err
 	}
 	return kernel.CheckNewName("exchange", x.Name)
@@ -22,11 +22,13 @@ func CheckExchange(x *kernel.Exchange) error {
 
 // PredeclaredExchange returns the type of an exchange that every tenant has from
 // the start.
-func PredeclaredExchange(name string) (kernel.ExchangeType, bool) { return route.PredeclaredType(name) }
+func PredeclaredExchange(name string) (kernel.ExchangeType, bool) {
+	return routing.PredeclaredType(name)
+}
 
 // exchange returns an exchange, which may be predeclared.
 func (ch *change) exchange(name string) (*kernel.Exchange, bool) {
-	if kind, ok := route.PredeclaredType(name); ok {
+	if kind, ok := routing.PredeclaredType(name); ok {
 		return &kernel.Exchange{Tenant: ch.tenant.Name(), Name: name, Type: kind, Durable: true}, true
 	}
 	return ch.state.Exchange(ch.tenant.Name(), name)
@@ -45,7 +47,7 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 		return err
 	}
 	x.Arguments = sortedArguments(x.Arguments)
-	if err := cmp.Or(route.CheckExchange(&x), c.Allow(kernel.Configure, KindExchange, x.Name)); err != nil {
+	if err := cmp.Or(routing.CheckExchange(&x), c.Allow(kernel.Configure, KindExchange, x.Name)); err != nil {
 		return err
 	}
 	return c.change(func(ch *change) error {
@@ -60,8 +62,8 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 			return kernel.Errorf(kernel.CodeLimit, "exchange", x.Name, "too many exchanges in the vhost (limit %d)", limit)
 		}
 		// The topic for delayed messages is created on first use and deleted only with the tenant.
-		if _, ok := ch.state.Topic(x.Tenant, kernel.Delay, route.DelayTopic); !ok && x.Type == kernel.Delayed {
-			t := &kernel.Topic{Name: route.DelayTopic, Kind: kernel.Delay, Partitions: int32(len(route.DelayLevels)), Internal: true}
+		if _, ok := ch.state.Topic(x.Tenant, kernel.Delay, routing.DelayTopic); !ok && x.Type == kernel.Delayed {
+			t := &kernel.Topic{Name: routing.DelayTopic, Kind: kernel.Delay, Partitions: int32(len(routing.DelayLevels)), Internal: true}
 			if err := ch.createTopic(t); err != nil {
 				return err
 			}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -84,13 +84,13 @@ func (ch *change) checkTopicLimits(t *kernel.Topic) error {
 		return NoTenant(t.Tenant)
 	}
 	limit, limited := tenant.Quotas.Limit(kernel.QuotaQueues)
-	if !limited || !route.CountsAsQueue(t) {
+	if !limited || !routing.CountsAsQueue(t) {
 		return nil
 	}
 	ch.lock(lockTenant, kernel.QuotaQueues)
 	queues := int64(table.Queues())
 	for _, other := range ch.created {
-		if route.CountsAsQueue(other) {
+		if routing.CountsAsQueue(other) {
 			queues++
 		}
 	}

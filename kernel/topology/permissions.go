@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 )
 
 // Resource kinds in permission checks.
@@ -199,7 +199,7 @@ func (c *Client) topicRefused(act kernel.Action, exchange, key string) error {
 
 // AllowKeys checks keys of a publish to an exchange: at a topic exchange they
 // need the topic permission.
-func (c *Client) AllowKeys(table *route.Table, exchange string, keys ...string) error {
+func (c *Client) AllowKeys(table *routing.Table, exchange string, keys ...string) error {
 	if x, _, ok := table.Exchange(exchange); !ok || x.RoutingType() != kernel.Topics {
 		return nil
 	}
@@ -327,7 +327,7 @@ func (c *Client) allowBinding(b *kernel.Binding) error {
 	if err := c.Allow(kernel.Read, KindExchange, b.Exchange); err != nil {
 		return err
 	}
-	if route.IsFilterBinding(b) {
+	if routing.IsFilterBinding(b) {
 		return c.AllowMQTTName(kernel.Read, b.Key)
 	}
 	if x, _, ok := c.tenant.Table().Exchange(b.Exchange); ok && x.RoutingType() == kernel.Topics {

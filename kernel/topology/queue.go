@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/metacache"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -35,7 +35,7 @@ func (c *Client) Address(name string) (kernel.GroupAddress, error) {
 
 // TopicOf returns the topic of an address, without checking permissions. Errors: CodeNotFound,
 // CodeLocked.
-func (c *Client) TopicOf(addr kernel.GroupAddress) (*route.Topic, error) {
+func (c *Client) TopicOf(addr kernel.GroupAddress) (*routing.Topic, error) {
 	t, ok := c.tenant.Table().Topic(addr.Kind, addr.Topic)
 	if !ok {
 		return nil, NoQueue(addr.Tenant, addr.Topic)

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -25,7 +25,7 @@ func CheckRoute(r *kernel.TopicRoute) error {
 		return err
 	}
 	var problem string
-	switch _, err := route.ParseTemplate(r.Template, !r.ToExchange); {
+	switch _, err := routing.ParseTemplate(r.Template, !r.ToExchange); {
 	case err != nil:
 		problem = err.Error()
 	case len(r.Name) > maxRouteName:

@@ -21,7 +21,7 @@ import (
 //
 // See "Names shared between protocols" in docs/access.md.
 
-// Sender implements route.Sender with a user's permissions. The zero value allows nothing.
+// Sender implements routing.Sender with a user's permissions. The zero value allows nothing.
 type Sender struct {
 	Rights *auth.Rights
 	// Declarer is the user of a dead letter's Rights, which are nil while that user has no access.
@@ -32,15 +32,15 @@ type Sender struct {
 	DeadLetter bool
 }
 
-// MayWrite implements route.Sender.
+// MayWrite implements routing.Sender.
 func (s Sender) MayWrite(name string) bool { return s.Rights.May(kernel.Write, name) }
 
-// MayPublish implements route.Sender.
+// MayPublish implements routing.Sender.
 func (s Sender) MayPublish(name string) bool {
 	return s.Rights.May(kernel.Write, kernel.ExchangeTopic) && s.Rights.MayName(kernel.Write, name)
 }
 
-// MayUseKey implements route.Sender.
+// MayUseKey implements routing.Sender.
 func (s Sender) MayUseKey(key string) bool {
 	if s.DeadLetter {
 		return s.MayPublish(kernel.NameOfKey(key))

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/policy"
-	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -230,7 +230,7 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 // IsLog reports whether Kafka clients can see a topic: it is plain, durable and visible.
 func IsLog(t *kernel.Topic) bool { return t.Kind == kernel.Plain && durable(t) && t.Visible() }
 
-func shown(t *route.Topic, ok bool) (*kernel.Topic, bool) {
+func shown(t *routing.Topic, ok bool) (*kernel.Topic, bool) {
 	if !ok || !IsLog(t.Topic) {
 		return nil, false
 	}
@@ -261,7 +261,7 @@ func (c *Client) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 // permission.
 func (c *Client) Topics() []*kernel.Topic {
 	var list []*kernel.Topic
-	c.tenant.Table().Topics(func(t *route.Topic) {
+	c.tenant.Table().Topics(func(t *routing.Topic) {
 		if kt, ok := shown(t, true); ok && c.MayAny(KindTopic, kt.Name) {
 			list = append(list, kt)
 		}

@@ -1,4 +1,4 @@
-package route
+package routing
 
 // DelayTopic names the internal topic in which a tenant's delayed messages wait. It has one
 // partition for each of DelayLevels.

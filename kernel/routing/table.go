@@ -1,10 +1,10 @@
-// Package route is a tenant's routing table: it finds the topics and subscribers that a
+// Package routing is a tenant's routing table: it finds the topics and subscribers that a
 // publish reaches. It does no I/O.
 //
 // A Table is immutable. A change returns a new one that shares unchanged paths, so its
 // cost barely depends on the table's size. Lookups allocate; callers cache results per
 // table.
-package route
+package routing
 
 import (
 	"strings"
