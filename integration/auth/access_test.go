@@ -13,12 +13,12 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
-func specOf(name string, password *string) access.UserSpec {
-	return access.UserSpec{Name: name, Password: password}
+func specOf(name string, password *string) users.UserSpec {
+	return users.UserSpec{Name: name, Password: password}
 }
 
 // Tenant access is enforced in all protocols.
@@ -218,7 +218,7 @@ func TestRestart(t *testing.T) {
 func TestAdmin(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
-	admin := access.Admin{User: "root", Password: "secret"}
+	admin := users.Admin{User: "root", Password: "secret"}
 	set := func(cfg *broker.Config) { cfg.Admin = admin }
 	n := start(t, dir, set)
 	if _, err := n.openAMQP(t, "guest", "guest", "/"); amqpCode(t, err) != 403 {
@@ -231,7 +231,7 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("user = %+v, want an administrator with two SCRAM credentials", u)
 	}
 	n.stop()
-	admin = access.Admin{User: "root", PasswordHash: "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"}
+	admin = users.Admin{User: "root", PasswordHash: "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"}
 	n = start(t, dir, set)
 	if _, err := n.openAMQP(t, "root", "secret", "/"); amqpCode(t, err) != 403 {
 		t.Errorf("the old password: %v", err)
@@ -256,7 +256,7 @@ func TestAnonymous(t *testing.T) {
 	if err := ask(); err == nil {
 		t.Error("anonymous request succeeded before its user existed")
 	}
-	must(t, n.PutUser(soon(t), access.UserSpec{Name: "nobody"}))
+	must(t, n.PutUser(soon(t), users.UserSpec{Name: "nobody"}))
 	n.grant(t, "/", "nobody", "", "", ".*")
 	must(t, ask())
 	if _, err := n.openAMQP(t, "nobody", "", "/"); err == nil {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
@@ -93,7 +93,7 @@ func soon(t testing.TB) context.Context {
 // user creates a user whose password equals its name.
 func (n *node) user(t testing.TB, name string) {
 	t.Helper()
-	must(t, n.PutUser(soon(t), access.UserSpec{Name: name, Password: &name}))
+	must(t, n.PutUser(soon(t), users.UserSpec{Name: name, Password: &name}))
 }
 
 // grant gives a user access to a tenant.

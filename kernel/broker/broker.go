@@ -19,7 +19,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
@@ -31,6 +30,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -39,7 +39,7 @@ import (
 // Broker serves the clients of one node for the life of the process. It is safe for concurrent
 // use.
 type Broker struct {
-	*access.Manager // users, permissions and logins
+	*users.Manager // users, permissions and logins
 
 	Node           *node.Node
 	View           *metacache.View
@@ -130,7 +130,7 @@ func (b *Broker) startServices() {
 		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat), OnEnded: b.onEnded, Logger: b.log,
 	})
 	b.Groups = datagroup.New(datagroup.Config{Router: router, Discards: discards, Logger: b.log})
-	b.Manager = access.NewManager(b.ctx, access.Config{
+	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
 	})
@@ -336,7 +336,7 @@ func (b *Broker) WaitReady(ctx context.Context) error {
 	return b.Ready()
 }
 
-// Authenticate is access.Manager.Authenticate after WaitReady.
+// Authenticate is users.Manager.Authenticate after WaitReady.
 func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
 	if err := b.WaitReady(ctx); err != nil {
 		return kernel.Identity{}, err
@@ -344,7 +344,7 @@ func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string
 	return b.Manager.Authenticate(ctx, tenant, user, password, remote)
 }
 
-// Admit is access.Manager.Admit after WaitReady.
+// Admit is users.Manager.Admit after WaitReady.
 func (b *Broker) Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error) {
 	if err := b.WaitReady(ctx); err != nil {
 		return kernel.Identity{}, err
@@ -352,7 +352,7 @@ func (b *Broker) Admit(ctx context.Context, tenant, user string, remote net.Addr
 	return b.Manager.Admit(tenant, user, remote)
 }
 
-// Anonymous is access.Manager.Anonymous after WaitReady.
+// Anonymous is users.Manager.Anonymous after WaitReady.
 func (b *Broker) Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error) {
 	if err := b.WaitReady(ctx); err != nil {
 		return kernel.Identity{}, err
@@ -372,7 +372,7 @@ func (b *Broker) Counters(p kernel.Protocol) *kernel.TrafficCounters { return b.
 // GuestAccess reports whether guest has the default password, and whether local clients without
 // credentials get its permissions.
 func (b *Broker) GuestAccess() (defaultPassword, anonymous bool) {
-	defaultPassword, hasPermissions := access.GuestAccess(b.View.State())
+	defaultPassword, hasPermissions := users.GuestAccess(b.View.State())
 	return defaultPassword, hasPermissions && b.settings.Anonymous && b.settings.AnonymousUser == ""
 }
 

@@ -7,13 +7,13 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -35,7 +35,7 @@ type Config struct {
 	Cluster    node.Cluster
 	Settings   *Settings // nil = DefaultSettings
 	// Admin is created or reset at each start. On first start it replaces guest.
-	Admin  access.Admin
+	Admin  users.Admin
 	Limits Limits
 	Tables publish.Tables   // nil = records have no typed headers
 	Now    func() time.Time // nil = time.Now

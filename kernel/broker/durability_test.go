@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -70,7 +70,7 @@ func fillAll(t *testing.T, b *Broker) {
 	t.Helper()
 	password := "pw"
 	must(t, b.Topology.PutTenant(soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
-	must(t, b.PutUser(soon(t), access.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
+	must(t, b.PutUser(soon(t), users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
 	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "u", Configure: ".*", Write: "w.*", Read: ""}))
 	must(t, b.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "two", User: "u", Exchange: "amq.topic", Write: "a", Read: "b"}))
 	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}))

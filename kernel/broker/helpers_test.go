@@ -8,12 +8,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -68,7 +68,7 @@ func dropPolicy(t testing.TB, b *Broker, name string) {
 // userOf creates a user with permissions in "/" and connects as that user.
 func userOf(t testing.TB, b *Broker, name, configure, write, read string) *Conn {
 	t.Helper()
-	if err := b.PutUser(soon(t), access.UserSpec{Name: name, NoPassword: true}); err != nil {
+	if err := b.PutUser(soon(t), users.UserSpec{Name: name, NoPassword: true}); err != nil {
 		t.Fatal(err)
 	}
 	grant(t, b, name, configure, write, read)

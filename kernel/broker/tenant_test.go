@@ -6,8 +6,8 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 func TestTenants(t *testing.T) {
@@ -68,14 +68,14 @@ func TestUsers(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
 	password, hash, bad := "pw", "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR", "?"
-	for _, spec := range []access.UserSpec{
+	for _, spec := range []users.UserSpec{
 		{}, {Name: "u", Password: &password, NoPassword: true}, {Name: "u", PasswordHash: &bad}, {Name: "u", Tags: []string{""}},
 	} {
 		if err := b.PutUser(soon(t), spec); err == nil {
 			t.Errorf("%+v was taken", spec)
 		}
 	}
-	put := func(spec access.UserSpec) *kernel.User {
+	put := func(spec users.UserSpec) *kernel.User {
 		t.Helper()
 		if err := b.PutUser(soon(t), spec); err != nil {
 			t.Fatal(err)
@@ -90,16 +90,16 @@ func TestUsers(t *testing.T) {
 		_, err := b.Login(t.Context(), "u", password, loopback)
 		return err == nil
 	}
-	if u := put(access.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}); len(u.Scram) != 2 || !may("pw") || may("PW") {
+	if u := put(users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}); len(u.Scram) != 2 || !may("pw") || may("PW") {
 		t.Error("a password")
 	}
-	if u := put(access.UserSpec{Name: "u"}); len(u.Scram) != 2 || len(u.Tags) != 0 || !may("pw") {
+	if u := put(users.UserSpec{Name: "u"}); len(u.Scram) != 2 || len(u.Tags) != 0 || !may("pw") {
 		t.Error("a password that is kept")
 	}
-	if u := put(access.UserSpec{Name: "u", PasswordHash: &hash}); len(u.Scram) != 0 || may("pw") || !may("test12") || access.PasswordHash(u) != hash {
+	if u := put(users.UserSpec{Name: "u", PasswordHash: &hash}); len(u.Scram) != 0 || may("pw") || !may("test12") || users.PasswordHash(u) != hash {
 		t.Error("a hash")
 	}
-	if u := put(access.UserSpec{Name: "u", NoPassword: true}); u.Password != (kernel.PasswordHash{}) || may("") || may("test12") {
+	if u := put(users.UserSpec{Name: "u", NoPassword: true}); u.Password != (kernel.PasswordHash{}) || may("") || may("test12") {
 		t.Error("no password")
 	}
 	if _, err := b.Admit(soon(t), "", "/:u", loopback); err != nil {

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // deadLetterLeaseWait is how long a batch of dead letters waits for the node's lease before it
@@ -126,7 +126,7 @@ func wouldRoute(table *routing.Table, exchange string, msg routing.Message, deat
 func (s *Service) reportDeniedDeadLetter(tenant, user, queue, exchange, key string) {
 	s.deadLettersDenied.Add(1)
 	s.deadLetterRetries.Add(1)
-	if s.denials.Admit(&access.Denial{By: access.Actor{User: user}, Tenant: tenant, Name: queue}) {
+	if s.denials.Admit(&users.Denial{By: users.Actor{User: user}, Tenant: tenant, Name: queue}) {
 		s.cfg.Logger.Warn().Str("vhost", tenant).Str("queue", queue).Str("user", user).Str("exchange", exchange).
 			Str("routing_key", key[:min(len(key), kernel.MaxName)]).
 			Msg("permission denied: the queue's declarer may not write to the target of a dead letter; the message is kept and retried")

@@ -15,7 +15,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/live"
@@ -23,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -58,7 +58,7 @@ type Service struct {
 	deadLetters       atomic.Uint64 // accepted by a queue
 	deadLetterRetries atomic.Uint64
 	deadLettersDenied atomic.Uint64
-	denials           *access.DenialLog
+	denials           *users.DenialLog
 
 	mu      sync.Mutex
 	workers map[workerKey]*worker
@@ -72,7 +72,7 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[workerKey]*worker), denials: access.NewDenialLog(cfg.Logger)}
+	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[workerKey]*worker), denials: users.NewDenialLog(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnLead(s.lead)

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
@@ -27,6 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -54,7 +54,7 @@ type Config struct {
 	Router   *rpc.Router
 	Groups   *datagroup.Client
 	Host     *leader.Host
-	Access   *access.Manager
+	Access   *users.Manager
 	Publish  *publish.Service
 	Retained *retained.Service
 	Traffic  *kernel.Traffic

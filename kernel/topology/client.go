@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/metacache"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // closeTimeout is how long Close waits for the deletion of exclusive queues before it leaves it
@@ -192,7 +192,7 @@ func (c *Client) Close() {
 // Audited logs a destructive operation on the named object and returns its result, err.
 // Failures are logged too: an operation that timed out may still have been committed.
 func (c *Client) Audited(action, name string, err error) error {
-	access.Audit(&c.s.log, access.Actor{User: c.identity.User, Peer: c.info.Remote, Protocol: c.info.Protocol}, action).
-		Str("tenant", c.tenant.Name()).Str("name", name).Bool("ok", err == nil).Msg(access.AuditMessage)
+	users.Audit(&c.s.log, users.Actor{User: c.identity.User, Peer: c.info.Remote, Protocol: c.info.Protocol}, action).
+		Str("tenant", c.tenant.Name()).Str("name", name).Bool("ok", err == nil).Msg(users.AuditMessage)
 	return err
 }

@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/routing"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // Resource kinds in permission checks.
@@ -118,8 +118,8 @@ func (c *Client) denied(err error) error {
 func (s *Service) reportDenial(id kernel.Identity, info *kernel.ConnectionInfo, d *denial) {
 	s.cfg.Traffic.Of(info.Protocol).Denied.Add(1)
 	e := d.error.(*kernel.Error)
-	s.denials.Write(access.Denial{
-		By:     access.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
+	s.denials.Write(users.Denial{
+		By:     users.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
 		Tenant: id.Tenant, Client: info.ClientID, Permission: d.permission, Kind: e.Object, Name: e.Name,
 	})
 }

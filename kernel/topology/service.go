@@ -14,11 +14,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -75,7 +75,7 @@ type Service struct {
 	view       *metacache.View
 	log        zerolog.Logger
 	limitLog   zerolog.Logger // rate-limited, for limits that clients reach
-	denials    *access.DenialLog
+	denials    *users.DenialLog
 	ctx        context.Context
 	cancel     context.CancelFunc
 	background sync.WaitGroup
@@ -90,7 +90,7 @@ type Service struct {
 // New returns a service and registers it as the host's OnIdle hook.
 func New(cfg Config) *Service {
 	cfg.Limits = cfg.Limits.withDefaults()
-	s := &Service{cfg: cfg, view: cfg.View, log: cfg.Logger, denials: access.NewDenialLog(cfg.Logger)}
+	s := &Service{cfg: cfg, view: cfg.View, log: cfg.Logger, denials: users.NewDenialLog(cfg.Logger)}
 	s.limitLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cleanup.wake = make(chan struct{}, 1)

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // fields are details of an audit entry. Handlers name each one, so that no secret in a
@@ -22,7 +22,7 @@ type fields = map[string]any
 type auditEntry struct {
 	http.ResponseWriter
 	log     *zerolog.Logger
-	actor   access.Actor
+	actor   users.Actor
 	status  int
 	details fields
 }
@@ -38,7 +38,7 @@ func withAudit(next http.Handler, log zerolog.Logger) http.Handler {
 			return
 		}
 		peer, _ := r.Context().Value(remoteKey{}).(net.Addr)
-		e := &auditEntry{ResponseWriter: w, log: &log, actor: access.Actor{Peer: peer, Protocol: protocol}, status: http.StatusOK, details: fields{}}
+		e := &auditEntry{ResponseWriter: w, log: &log, actor: users.Actor{Peer: peer, Protocol: protocol}, status: http.StatusOK, details: fields{}}
 		next.ServeHTTP(e, r.WithContext(context.WithValue(r.Context(), auditKey{}, e)))
 		if e.actor.User != "" {
 			e.add(fields{"status": e.status, "ok": e.status < http.StatusBadRequest})
@@ -84,11 +84,11 @@ func (e *auditEntry) add(details fields) {
 // write logs a separate entry with the request's actor.
 func (e *auditEntry) write(action string, details fields) {
 	if e != nil {
-		access.Audit(e.log, e.actor, action).Fields(details).Msg(access.AuditMessage)
+		users.Audit(e.log, e.actor, action).Fields(details).Msg(users.AuditMessage)
 	}
 }
 
-func userFields(u *access.UserSpec) fields {
+func userFields(u *users.UserSpec) fields {
 	return fields{"name": u.Name, "tags": nonNil(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
 }
 
@@ -106,9 +106,9 @@ func (s *Server) policyFields(p *kernel.Policy) fields {
 
 // auditHashExport logs that the response to a read request reveals the password hashes of so many
 // users. Call it before the response is written.
-func (c *call) auditHashExport(users int) {
-	by := access.Actor{User: c.user.Name, Peer: remoteOf(c.r), Protocol: protocol}
-	access.Audit(&c.s.cfg.Log, by, "user.export_hashes").Str("path", c.r.URL.EscapedPath()).Int("users", users).Msg(access.AuditMessage)
+func (c *call) auditHashExport(userList int) {
+	by := users.Actor{User: c.user.Name, Peer: remoteOf(c.r), Protocol: protocol}
+	users.Audit(&c.s.cfg.Log, by, "user.export_hashes").Str("path", c.r.URL.EscapedPath()).Int("users", userList).Msg(users.AuditMessage)
 }
 
 // auditUserListing is auditHashExport for a response that the columns parameter may restrict.

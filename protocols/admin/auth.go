@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // role is the user tag that a route requires. The administrator tag satisfies every role.
@@ -199,7 +199,7 @@ func checkOrigin(r *http.Request) *apiError {
 	}
 	// After DNS rebinding, a foreign page is same-origin and connects from the loopback
 	// address. Its GET requests carry no Origin header, so only Host identifies it.
-	if user, _, ok := r.BasicAuth(); ok && access.LoopbackOnly(user) && isRebindable(r.Host) {
+	if user, _, ok := r.BasicAuth(); ok && users.LoopbackOnly(user) && isRebindable(r.Host) {
 		return &apiError{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or a loopback address in the URL"}
 	}
 	return nil

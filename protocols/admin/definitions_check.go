@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // Problem is a part of a definitions file that cannot be imported.
@@ -48,7 +48,7 @@ type importPlan struct {
 	problems     []Problem
 	problemBytes int // if it exceeds maxProblemBytes, problems is incomplete
 
-	users            []access.UserSpec
+	users            []users.UserSpec
 	vhosts           []kernel.Tenant
 	permissions      []kernel.Permission
 	topicPermissions []kernel.TopicPermission
@@ -212,7 +212,7 @@ func (p *importPlan) checkGrant(user, vhost string, patterns ...string) error {
 	if _, err := p.s.broker.User(user); err != nil && !p.userNames[user] {
 		return fmt.Errorf("no user '%s'", user)
 	}
-	return cmp.Or(p.needVHost(vhost), access.CheckPatterns(patterns...))
+	return cmp.Or(p.needVHost(vhost), users.CheckPatterns(patterns...))
 }
 
 // addPermissions plans permissions and topic permissions. A topic permission restricts a

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // importReport is the response to a dry run or to an import that may skip objects.
@@ -119,7 +119,7 @@ func (s *Server) LoadDefinitions(ctx context.Context, b *broker.Broker, file []b
 	if len(p.problems) > 0 && !skipUnsupported || p.problemBytes > maxProblemBytes {
 		return nil, fmt.Errorf("%w: %w", ErrDefinitions, p.refusal())
 	}
-	audit := &auditEntry{log: &s.cfg.Log, actor: access.Actor{Protocol: "config"}}
+	audit := &auditEntry{log: &s.cfg.Log, actor: users.Actor{Protocol: "config"}}
 	return p.problems, p.apply(ctx, audit, func(vhost string) (*broker.Conn, error) {
 		return s.broker.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Name: "definitions", Request: true})
 	})
@@ -189,7 +189,7 @@ func (p *importPlan) setLimits(ctx context.Context, vhost string, change func(ke
 
 func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 	node := p.s.broker
-	err := putAll(ctx, p.users, node.PutUsers, func(u *access.UserSpec) {
+	err := putAll(ctx, p.users, node.PutUsers, func(u *users.UserSpec) {
 		audit.write("user.set", userFields(u))
 		p.progress.step()
 	})

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // A console session is a signed token in two parts. One is an HttpOnly cookie, which
@@ -56,7 +56,7 @@ func sessionCookie(r *http.Request) string {
 // setSessionCookie sets the session cookie, or deletes it if token is empty.
 func setSessionCookie(w http.ResponseWriter, r *http.Request, token string) {
 	c := &http.Cookie{
-		Name: cookieName(r), Value: token, Path: "/", MaxAge: int(access.TokenLifetime.Seconds()), HttpOnly: true, SameSite: http.SameSiteStrictMode,
+		Name: cookieName(r), Value: token, Path: "/", MaxAge: int(users.TokenLifetime.Seconds()), HttpOnly: true, SameSite: http.SameSiteStrictMode,
 		Secure: strings.HasPrefix(r.Header.Get("Origin"), "https://"), // TLS may end at a proxy
 	}
 	if token == "" {

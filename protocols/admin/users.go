@@ -2,7 +2,7 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // userInfo describes a user in listings and exports.
@@ -16,7 +16,7 @@ type userInfo struct {
 
 func describeUser(u *kernel.User) userInfo {
 	info := userInfo{
-		Name: u.Name, Hash: access.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: u.Quotas.With(nil),
+		Name: u.Name, Hash: users.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: u.Quotas.With(nil),
 	}
 	return info
 }
@@ -63,11 +63,11 @@ type userBody struct {
 	Keep flexBool `json:"keep_password"`
 }
 
-func (b *userBody) spec(name string) (access.UserSpec, error) {
+func (b *userBody) spec(name string) (users.UserSpec, error) {
 	if b.Tags == nil {
-		return access.UserSpec{}, badRequest("tags_not_present")
+		return users.UserSpec{}, badRequest("tags_not_present")
 	}
-	spec := access.UserSpec{Name: name, Tags: *b.Tags, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
+	spec := users.UserSpec{Name: name, Tags: *b.Tags, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
 	switch {
 	case b.Hash != nil && *b.Hash == "":
 		spec.NoPassword = true

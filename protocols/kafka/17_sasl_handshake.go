@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // SaslHandshake, versions 0-1.
@@ -23,7 +23,7 @@ const mechanismPlain = "PLAIN"
 
 // mechanisms lists the supported SASL mechanisms. A client with a certificate needs
 // none.
-var mechanisms = append([]string{mechanismPlain}, access.ScramMechanisms()...)
+var mechanisms = append([]string{mechanismPlain}, users.ScramMechanisms()...)
 
 func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
 	resp.SupportedMechanisms = mechanisms

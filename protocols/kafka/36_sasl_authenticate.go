@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // SaslAuthenticate, versions 0-2.
@@ -27,9 +27,9 @@ import (
 
 // saslState is the progress of a connection's SASL exchange.
 type saslState struct {
-	mechanism string        // negotiated mechanism, or ""
-	bare      bool          // the exchange comes in frames without headers (SaslHandshake v0)
-	scram     *access.Scram // nil before its first message
+	mechanism string       // negotiated mechanism, or ""
+	bare      bool         // the exchange comes in frames without headers (SaslHandshake v0)
+	scram     *users.Scram // nil before its first message
 }
 
 func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *reply) {

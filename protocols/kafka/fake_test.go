@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -110,7 +110,7 @@ func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.
 	return kernel.Identity{User: user, Tenant: "/"}, nil
 }
 
-func (n *fakeNode) BeginScram(string, string, net.Addr) (*access.Scram, bool) { return nil, false }
+func (n *fakeNode) BeginScram(string, string, net.Addr) (*users.Scram, bool) { return nil, false }
 
 func groupKeyOf(name string) group.Key { return group.Key{Tenant: "/", Group: name} }
 

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/users"
 )
 
 // node is the subset of broker.Broker that the front-end uses.
@@ -20,7 +20,7 @@ type node interface {
 	WaitReady(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
-	BeginScram(mechanism, tenant string, remote net.Addr) (*access.Scram, bool)
+	BeginScram(mechanism, tenant string, remote net.Addr) (*users.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
 	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)

@@ -6,17 +6,17 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // enhancedAuth is a connection's state of enhanced authentication (4.12).
 type enhancedAuth struct {
-	method string        // method chosen in CONNECT; "" = none
-	proof  []byte        // for CONNACK
-	scram  *access.Scram // the exchange in progress
-	begun  time.Time     // start of that exchange
+	method string       // method chosen in CONNECT; "" = none
+	proof  []byte       // for CONNACK
+	scram  *users.Scram // the exchange in progress
+	begun  time.Time    // start of that exchange
 }
 
 // login authenticates the client. It may block for seconds.
@@ -41,7 +41,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	default:
 		c.identity, err = c.server.node.Anonymous(ctx, kernel.DefaultTenant, remote)
 	}
-	if err == nil && listener.Rebindable(c.net) && access.LoopbackOnly(c.identity.User) {
+	if err == nil && listener.Rebindable(c.net) && users.LoopbackOnly(c.identity.User) {
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User, "may connect only from localhost: the host name is not in mqtt.ws_origins")
 	}
 	if err == nil {

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -67,7 +67,7 @@ func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.
 
 func (n *fakeNode) WaitReady(context.Context) error { return nil }
 
-func (n *fakeNode) BeginScram(string, string, net.Addr) (*access.Scram, bool) { return nil, false }
+func (n *fakeNode) BeginScram(string, string, net.Addr) (*users.Scram, bool) { return nil, false }
 
 func (n *fakeNode) Anonymous(_ context.Context, tenant string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{User: "guest", Tenant: tenant, Anonymous: true}, nil

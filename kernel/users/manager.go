@@ -1,6 +1,6 @@
-// Package access manages users and permissions, authenticates clients and writes the
+// Package users manages users and permissions, authenticates clients and writes the
 // audit log.
-package access
+package users
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package access
+package users
 
 import (
 	"context"
