@@ -22,7 +22,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/publish"
@@ -30,6 +29,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/transient"
 	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -52,9 +52,9 @@ type Broker struct {
 	ConsumerGroups *consumergroup.Service
 	Status         *status.Service
 
-	host    *leader.Host
-	live    *live.Service
-	traffic *kernel.Traffic
+	host      *leader.Host
+	transient *transient.Service
+	traffic   *kernel.Traffic
 
 	cfg      Config
 	settings Settings
@@ -140,21 +140,21 @@ func (b *Broker) startServices() {
 		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
 		AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
-	b.live = live.New(live.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
+	b.transient = transient.New(transient.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
 	b.Retained = retained.New(retained.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.host,
 		Limits: cfg.Limits.Retained, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Publish = publish.New(publish.Config{
-		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.host, Topology: b.Topology, Live: b.live, Alarms: n.Alarms,
+		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.host, Topology: b.Topology, Transient: b.transient, Alarms: n.Alarms,
 		Tables: cfg.Tables, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Sessions = session.New(session.Config{
-		Router: router, View: b.View, Controller: b.Controller, Host: b.host, Topology: b.Topology, Publish: b.Publish, Live: b.live,
+		Router: router, View: b.View, Controller: b.Controller, Host: b.host, Topology: b.Topology, Publish: b.Publish, Transient: b.transient,
 		Retained: b.Retained, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Status = status.New(status.Config{
-		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.host, Access: b.Manager, Publish: b.Publish, Retained: b.Retained,
+		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
 		Traffic: b.traffic, Clients: &b.clients,
 	})
 	b.host.Start(router, b.Groups)
@@ -434,7 +434,7 @@ func (b *Broker) close(ctx context.Context) error {
 	b.ConsumerGroups.Close()
 	b.Publish.Close()
 	b.Retained.Close()
-	b.live.Close()
+	b.transient.Close()
 	b.Topology.Close()
 	b.Groups.Close()
 	b.host.Close()

@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/transient"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -36,7 +36,7 @@ func expiresAt(at time.Time) kernel.Header {
 // name=value.
 func retainedAt(t testing.TB, c *Conn, filter string) (list []string) {
 	t.Helper()
-	err := c.b.live.Sync(soon(t))
+	err := c.b.transient.Sync(soon(t))
 	must(t, err)
 	r := c.b.Retained.Open(c.Tenant(), filter)
 	for more := true; more; {
@@ -63,7 +63,7 @@ func TestRetained(t *testing.T) {
 	b := open(t, dir, func(c *Config) { c.Limits.Retained.Memory = 100 }) // most messages are read from disk
 	c := connect(t, b)
 	in := newInbox()
-	b.live.Subscribe(c.Client, live.Spec{Filter: "a/#", QoS: 1, To: in})
+	b.transient.Subscribe(c.Client, transient.Spec{Filter: "a/#", QoS: 1, To: in})
 	p := publisher(t, c)
 	for _, e := range [][2]string{{"a/1", "old"}, {"a/1", "new"}, {"a/2", strings.Repeat("x", 200)}, {"a", "0"}, {"$x/1", "hidden"}, {"a/3", "3"}, {"a/3", ""}, {"b", "b"}} {
 		if err := p.retains(e[0], e[1]); err != nil {

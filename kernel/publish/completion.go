@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/transient"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -103,7 +103,7 @@ type joint struct {
 	to         kernel.Completion
 	token      uint64
 	qos2       bool
-	barrier    *live.Barrier // not nil for a retained message
+	barrier    *transient.Barrier // not nil for a retained message
 	generation uint64
 
 	mu      sync.Mutex
@@ -112,14 +112,14 @@ type joint struct {
 	err     error // of the appends that failed
 }
 
-// Hold implements live.Receipt. It also precedes each append.
+// Hold implements transient.Receipt. It also precedes each append.
 func (j *joint) Hold() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.pending++
 }
 
-// Release implements live.Receipt.
+// Release implements transient.Receipt.
 func (j *joint) Release() {
 	j.mu.Lock()
 	if j.finishPart() {

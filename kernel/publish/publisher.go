@@ -5,10 +5,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/transient"
 )
 
 // Publisher publishes for one connection or channel. It remembers recent routes. It is not safe
@@ -30,7 +30,7 @@ type Publisher struct {
 	cache   routeCache
 	logs    logCache
 	dynamic dynamic
-	feeder  live.Feeder
+	feeder  transient.Feeder
 	copier  *copier // nil until a batch must be copied to another data group
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
@@ -39,7 +39,7 @@ type Publisher struct {
 	// These belong to the current publish.
 	opt        Options
 	more       bool   // kernel.PublishOptions.More
-	generation uint64 // in live.Service.Retains, if opt.Retain is set
+	generation uint64 // in transient.Service.Retains, if opt.Retain is set
 	joined     bool   // a joint has taken over the generation
 
 	// These are reused, so that a publish does not allocate.
@@ -58,7 +58,7 @@ func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publ
 func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion) *Publisher {
 	return &Publisher{
 		s: s, client: c, tenant: c.Tenant(), counters: c.Counters(), origin: c.ID(),
-		stop: stop, sink: newSink(done), dynamic: dynamic{s: s, client: c}, feeder: live.NewFeeder(stop),
+		stop: stop, sink: newSink(done), dynamic: dynamic{s: s, client: c}, feeder: transient.NewFeeder(stop),
 	}
 }
 
@@ -225,16 +225,16 @@ func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 	return p.Send(name, r, Options{Retain: true}, token)
 }
 
-// begin sets the options of the current publish. It must precede routing; see live.Barrier.
+// begin sets the options of the current publish. It must precede routing; see transient.Barrier.
 func (p *Publisher) begin(opt Options) {
 	if p.opt, p.joined = opt, false; opt.Retain {
-		p.generation = p.s.cfg.Live.Retains.Begin()
+		p.generation = p.s.cfg.Transient.Retains.Begin()
 	}
 }
 
 func (p *Publisher) end() {
 	if p.opt.Retain && !p.joined {
-		p.s.cfg.Live.Retains.End(p.generation)
+		p.s.cfg.Transient.Retains.End(p.generation)
 	}
 	p.opt = Options{}
 }

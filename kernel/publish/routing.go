@@ -9,9 +9,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/transient"
 )
 
 // resolvedRoute is the immutable result of routing one key against one table.
@@ -24,7 +24,7 @@ type resolvedRoute struct {
 	name         string // topic name that live subscribers see
 	matched      int
 	partitioned  []*routing.Topic // all topics, if any has several partitions; nil else
-	reliableLink bool             // see live.HasReliableLink
+	reliableLink bool             // see transient.HasReliableLink
 	dynamic      bool             // it depends on the whole message, see Publisher.dynamic
 	noQueue      bool             // to the default exchange, and no queue has that name
 	revision     uint64           // of the table
@@ -48,7 +48,7 @@ func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record) []target {
 // its own key.
 func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
-	p.revision, p.reliableLink = table.Revision(), live.HasReliableLink(m.Live)
+	p.revision, p.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	p.targets = s.targets(p.revision, m.Topics, []byte(key))
 	for _, t := range m.Topics {
 		if t.Partitions > 1 {
@@ -249,7 +249,7 @@ func (d *dynamic) begin(r *kernel.Record) {
 func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedRoute {
 	m := &d.match
 	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: missesQueue(exchange, m)}
-	d.to.revision, d.to.reliableLink = table.Revision(), live.HasReliableLink(m.Live)
+	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	if len(m.Delayed) > 0 {
 		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More, d.msg.Sender.(topology.Sender))
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/routing"
+	"github.com/trivium-mq/trivium/kernel/transient"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -31,7 +31,7 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 		done = p.opt.QoS2
 	}
 	targets := to.targetsOf(p.s, r)
-	awaitsNodes := to.reliableLink && p.sink.confirms && !live.AtMostOnce(r)
+	awaitsNodes := to.reliableLink && p.sink.confirms && !transient.AtMostOnce(r)
 	var j *joint
 	appends := 1
 	if len(targets) == 1 && !awaitsNodes && !p.opt.Retain && !p.hasKey() { // the common case needs no plan
@@ -60,7 +60,7 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 
 	p.counters.Received(1, len(r.Value))
 	if len(to.live) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
-		var receipt live.Receipt
+		var receipt transient.Receipt
 		if awaitsNodes {
 			receipt = j
 		}
@@ -218,7 +218,7 @@ func (p *Publisher) appendAll(r *kernel.Record, j *joint) error {
 		}
 	}
 	if p.opt.Retain {
-		j.barrier, j.generation, p.joined = &p.s.cfg.Live.Retains, p.generation, true
+		j.barrier, j.generation, p.joined = &p.s.cfg.Transient.Retains, p.generation, true
 	}
 	return nil
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/transient"
 	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -34,7 +34,7 @@ type Config struct {
 	Groups     *datagroup.Client
 	Host       *leader.Host
 	Topology   *topology.Service
-	Live       *live.Service
+	Transient  *transient.Service
 	Alarms     *alarm.Monitor
 	Tables     Tables // nil leaves stored header tables unchanged
 	Discards   *kernel.Discards
@@ -122,7 +122,7 @@ var ErrNoLease error = &kernel.Error{Code: kernel.CodePressure, Detail: "no lead
 
 // admit returns CodePressure if clients may not publish now.
 func (s *Service) admit(stop <-chan struct{}) error {
-	if s.cfg.Live.AwaitFilters(stop); !s.cfg.Controller.HasLease() {
+	if s.cfg.Transient.AwaitFilters(stop); !s.cfg.Controller.HasLease() {
 		return ErrNoLease
 	}
 	if !s.cfg.Alarms.Load().Any() {
@@ -144,7 +144,7 @@ func (s *Service) awaitLease(ctx context.Context) error {
 	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
 		return err
 	}
-	s.cfg.Live.AwaitFilters(ctx.Done())
+	s.cfg.Transient.AwaitFilters(ctx.Done())
 	return ctx.Err()
 }
 
@@ -158,7 +158,7 @@ var closed = func() <-chan struct{} {
 // offer delivers a message to non-durable subscribers without waiting for buffer space.
 func offer(t *metacache.Tenant, list []*routing.Subscription, name string, r *kernel.Record) {
 	if len(list) > 0 {
-		feeder := live.NewFeeder(closed)
+		feeder := transient.NewFeeder(closed)
 		feeder.Feed(t.Name(), list, &kernel.TransientMessage{Name: name, Record: r}, nil)
 	}
 }

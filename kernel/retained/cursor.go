@@ -24,7 +24,7 @@ type Cursor struct {
 
 // Open returns a cursor for a valid filter that is not shared. The cursor skips messages that
 // are retained after its first page, because a subscription receives those in order with other
-// publishes. Call live.Service.Sync between subscribing and the first page.
+// publishes. Call transient.Service.Sync between subscribing and the first page.
 func (s *Service) Open(t *metacache.Tenant, filter string) *Cursor {
 	return &Cursor{s: s, tenant: t, next: retainedpb.PageRequest{Scope: []byte(Scope(t)), Filter: []byte(filter)}}
 }

@@ -60,7 +60,7 @@ type Subscription struct {
 	MayRead func(name string) bool
 
 	// Link is set, instead of Feed, for a filter that has subscribers on another node. Only
-	// package live uses it.
+	// package transient uses it.
 	Link any
 	// Plain, if not nil, is matched in place of this subscription when a message comes from
 	// the queue or Kafka topic of the same name, so that the other node can apply MayRead.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/transient"
 )
 
 const (
@@ -58,7 +58,7 @@ type subscription struct {
 	grouped bool // it reads the share group addr, not from memory
 
 	to       kernel.Receiver // nil without a source
-	live     *live.Subscription
+	live     *transient.Subscription
 	consumer *topology.Consumer
 	// retired is the consumer of the replaced subscription. It gets no new deliveries but keeps
 	// its unacked ones.
@@ -94,7 +94,7 @@ func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed
 	}
 	for i := range specs {
 		if out[i].Err == nil && !kernel.IsShare(specs[i].Subscription.Filter) {
-			return out, h.s.cfg.Live.Sync(ctx)
+			return out, h.s.cfg.Transient.Sync(ctx)
 		}
 	}
 	return out, nil
@@ -108,7 +108,7 @@ func (h *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, 
 	if slices.ContainsFunc(out, func(s Subscribed) bool { return s.Err == nil && s.Consumer == nil }) {
 		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
 		defer cancel()
-		_ = h.s.cfg.Live.Sync(ctx) // a slow node learns the filters later
+		_ = h.s.cfg.Transient.Sync(ctx) // a slow node learns the filters later
 	}
 	return out, err
 }
@@ -293,7 +293,7 @@ func (h *Session) activate(c change) {
 	sub, old := c.next, cmp.Or(c.old, &subscription{})
 	sub.to = c.spec.To
 	if !sub.grouped {
-		sub.live = h.s.cfg.Live.Subscribe(h.client, live.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live})
+		sub.live = h.s.cfg.Transient.Subscribe(h.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live})
 	} else if old.consumer != nil && old.QoS > 0 && old.addr == sub.addr {
 		old.consumer.Stop()
 		sub.retired, old.consumer = old.consumer, nil
@@ -316,7 +316,7 @@ func (h *Session) put(sub *subscription) {
 // leave.
 func (h *Session) stopFeed(sub *subscription) []*topology.Consumer {
 	if sub.live != nil {
-		h.s.cfg.Live.Unsubscribe(sub.live)
+		h.s.cfg.Transient.Unsubscribe(sub.live)
 	}
 	consumers := slices.DeleteFunc([]*topology.Consumer{sub.retired, sub.consumer}, func(m *topology.Consumer) bool { return m == nil })
 	sub.to, sub.live, sub.consumer, sub.retired = nil, nil, nil, nil

@@ -73,7 +73,7 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) {
 // path, and calls no other node.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	buried, kept := s.cfg.Publish.DeadLetters()
-	logins := s.cfg.Access.LoginStats()
+	logins := s.cfg.Users.LoginStats()
 	for d, v := range map[*prometheus.Desc]uint64{
 		descRedelivered: s.redelivered(), descBuried: buried, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
 		descLoginsFailed: logins.Failed.Load(), descLoginsDelayed: logins.Delayed.Load(), descLoginsRefused: logins.Refused.Load(),

@@ -54,7 +54,7 @@ type Config struct {
 	Router   *rpc.Router
 	Groups   *datagroup.Client
 	Host     *leader.Host
-	Access   *users.Manager
+	Users    *users.Manager
 	Publish  *publish.Service
 	Retained *retained.Service
 	Traffic  *kernel.Traffic

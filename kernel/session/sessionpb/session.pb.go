@@ -1186,7 +1186,7 @@ func (x *PacketIDRequest) GetSequence() uint64 {
 	return 0
 }
 
-// GroupState is a placement.SessionState.
+// GroupState is a store.SessionState.
 type GroupState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         *Location              `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`

@@ -347,7 +347,7 @@ func (x *ShareGroup) GetRoute() *Route {
 	return nil
 }
 
-// BacklogSize is a placement.Backlog.
+// BacklogSize is a store.Backlog.
 type BacklogSize struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`

@@ -1,4 +1,4 @@
-package live
+package transient
 
 import (
 	"slices"
@@ -8,8 +8,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/live/livepb"
 	"github.com/trivium-mq/trivium/kernel/routing"
+	"github.com/trivium-mq/trivium/kernel/transient/transientpb"
 )
 
 // stallBudget is the total time a publisher waits for subscribers with full buffers, and
@@ -44,7 +44,7 @@ type Feeder struct {
 // remoteCopy is a message for one other node.
 type remoteCopy struct {
 	link     *link
-	message  *livepb.Message
+	message  *transientpb.Message
 	reliable bool
 }
 
@@ -63,7 +63,7 @@ func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.Tra
 		to := l.Link.(*link)
 		i := slices.IndexFunc(f.copies, func(c remoteCopy) bool { return c.link == to })
 		if i < 0 {
-			i, f.copies = len(f.copies), append(f.copies, remoteCopy{link: to, message: &livepb.Message{}})
+			i, f.copies = len(f.copies), append(f.copies, remoteCopy{link: to, message: &transientpb.Message{}})
 		}
 		c := &f.copies[i]
 		c.message.Filters, c.reliable = append(c.message.Filters, l.Handle), c.reliable || mustDeliver(l, m)

@@ -4,9 +4,9 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             (unknown)
-// source: kernel/live/livepb/live.proto
+// source: kernel/transient/transientpb/transient.proto
 
-package livepb
+package transientpb
 
 import (
 	context "context"
@@ -21,31 +21,31 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Live_Feed_FullMethodName = "/trivium.live.Live/Feed"
+	Transient_Feed_FullMethodName = "/trivium.transient.Transient/Feed"
 )
 
-// LiveClient is the client API for Live service.
+// TransientClient is the client API for Transient service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Live is served by every process.
-type LiveClient interface {
+// Transient is served by every process.
+type TransientClient interface {
 	// Feed carries the caller's publishes to the callee's subscribers. The callee sends all its
 	// filters first, and then their changes.
 	Feed(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Batch, Update], error)
 }
 
-type liveClient struct {
+type transientClient struct {
 	cc grpc.ClientConnInterface
 }
 
-func NewLiveClient(cc grpc.ClientConnInterface) LiveClient {
-	return &liveClient{cc}
+func NewTransientClient(cc grpc.ClientConnInterface) TransientClient {
+	return &transientClient{cc}
 }
 
-func (c *liveClient) Feed(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Batch, Update], error) {
+func (c *transientClient) Feed(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Batch, Update], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Live_ServiceDesc.Streams[0], Live_Feed_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Transient_ServiceDesc.Streams[0], Transient_Feed_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -54,70 +54,70 @@ func (c *liveClient) Feed(ctx context.Context, opts ...grpc.CallOption) (grpc.Bi
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Live_FeedClient = grpc.BidiStreamingClient[Batch, Update]
+type Transient_FeedClient = grpc.BidiStreamingClient[Batch, Update]
 
-// LiveServer is the server API for Live service.
-// All implementations should embed UnimplementedLiveServer
+// TransientServer is the server API for Transient service.
+// All implementations should embed UnimplementedTransientServer
 // for forward compatibility.
 //
-// Live is served by every process.
-type LiveServer interface {
+// Transient is served by every process.
+type TransientServer interface {
 	// Feed carries the caller's publishes to the callee's subscribers. The callee sends all its
 	// filters first, and then their changes.
 	Feed(grpc.BidiStreamingServer[Batch, Update]) error
 }
 
-// UnimplementedLiveServer should be embedded to have
+// UnimplementedTransientServer should be embedded to have
 // forward compatible implementations.
 //
 // NOTE: this should be embedded by value instead of pointer to avoid a nil
 // pointer dereference when methods are called.
-type UnimplementedLiveServer struct{}
+type UnimplementedTransientServer struct{}
 
-func (UnimplementedLiveServer) Feed(grpc.BidiStreamingServer[Batch, Update]) error {
+func (UnimplementedTransientServer) Feed(grpc.BidiStreamingServer[Batch, Update]) error {
 	return status.Error(codes.Unimplemented, "method Feed not implemented")
 }
-func (UnimplementedLiveServer) testEmbeddedByValue() {}
+func (UnimplementedTransientServer) testEmbeddedByValue() {}
 
-// UnsafeLiveServer may be embedded to opt out of forward compatibility for this service.
-// Use of this interface is not recommended, as added methods to LiveServer will
+// UnsafeTransientServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to TransientServer will
 // result in compilation errors.
-type UnsafeLiveServer interface {
-	mustEmbedUnimplementedLiveServer()
+type UnsafeTransientServer interface {
+	mustEmbedUnimplementedTransientServer()
 }
 
-func RegisterLiveServer(s grpc.ServiceRegistrar, srv LiveServer) {
-	// If the following call panics, it indicates UnimplementedLiveServer was
+func RegisterTransientServer(s grpc.ServiceRegistrar, srv TransientServer) {
+	// If the following call panics, it indicates UnimplementedTransientServer was
 	// embedded by pointer and is nil.  This will cause panics if an
 	// unimplemented method is ever invoked, so we test this at initialization
 	// time to prevent it from happening at runtime later due to I/O.
 	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
 		t.testEmbeddedByValue()
 	}
-	s.RegisterService(&Live_ServiceDesc, srv)
+	s.RegisterService(&Transient_ServiceDesc, srv)
 }
 
-func _Live_Feed_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(LiveServer).Feed(&grpc.GenericServerStream[Batch, Update]{ServerStream: stream})
+func _Transient_Feed_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(TransientServer).Feed(&grpc.GenericServerStream[Batch, Update]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Live_FeedServer = grpc.BidiStreamingServer[Batch, Update]
+type Transient_FeedServer = grpc.BidiStreamingServer[Batch, Update]
 
-// Live_ServiceDesc is the grpc.ServiceDesc for Live service.
+// Transient_ServiceDesc is the grpc.ServiceDesc for Transient service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
-var Live_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "trivium.live.Live",
-	HandlerType: (*LiveServer)(nil),
+var Transient_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "trivium.transient.Transient",
+	HandlerType: (*TransientServer)(nil),
 	Methods:     []grpc.MethodDesc{},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "Feed",
-			Handler:       _Live_Feed_Handler,
+			Handler:       _Transient_Feed_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},
 	},
-	Metadata: "kernel/live/livepb/live.proto",
+	Metadata: "kernel/transient/transientpb/transient.proto",
 }

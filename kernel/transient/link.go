@@ -1,4 +1,4 @@
-package live
+package transient
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/live/livepb"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/routing"
+	"github.com/trivium-mq/trivium/kernel/transient/transientpb"
 )
 
 const (
@@ -57,7 +57,7 @@ type remoteFilter struct {
 }
 
 type batch struct {
-	livepb.Batch
+	transientpb.Batch
 	bytes    int
 	lease    uint64 // Service.lease before the batch was sent
 	notes    []note // one for each message
@@ -108,7 +108,7 @@ func (l *link) serve(ctx context.Context, self string) error {
 	l.mu.Unlock()
 
 	g, ctx := errgroup.WithContext(ctx)
-	stream, err := livepb.NewLiveClient(l.s.cfg.Router.At(kernel.Location{Process: l.process})).Feed(ctx)
+	stream, err := transientpb.NewTransientClient(l.s.cfg.Router.At(kernel.Location{Process: l.process})).Feed(ctx)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (l *link) tail() *batch {
 // send queues a message. If the link is full, a reliable message waits until stop is closed;
 // any other is discarded. The receipt, which may be nil, is held until the message has been
 // delivered or discarded.
-func (l *link) send(m *livepb.Message, n note, receipt Receipt, stop <-chan struct{}) {
+func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for waiting := n.reliable; waiting && l.up && l.bytes >= linkBytes; {
@@ -164,7 +164,7 @@ func (l *link) send(m *livepb.Message, n note, receipt Receipt, stop <-chan stru
 }
 
 // discard counts a message that may not have been delivered. l.mu is held.
-func (l *link) discard(m *livepb.Message, n note) {
+func (l *link) discard(m *transientpb.Message, n note) {
 	l.s.cfg.Discards.Add(kernel.DiscardUnreachable, 1, kernel.DiscardSource{Tenant: n.tenant})
 	if n.reliable {
 		for _, id := range m.Filters {
@@ -175,7 +175,7 @@ func (l *link) discard(m *livepb.Message, n note) {
 }
 
 // write sends the batches in order.
-func (l *link) write(ctx context.Context, stream livepb.Live_FeedClient) error {
+func (l *link) write(ctx context.Context, stream transientpb.Transient_FeedClient) error {
 	for {
 		for b := l.next(); b != nil; b = l.next() {
 			if err := stream.Send(&b.Batch); err != nil {
@@ -211,7 +211,7 @@ func (l *link) next() *batch {
 }
 
 // read applies updates, and passes each new version to versions.
-func (l *link) read(ctx context.Context, stream livepb.Live_FeedClient, versions chan uint64) error {
+func (l *link) read(ctx context.Context, stream transientpb.Transient_FeedClient, versions chan uint64) error {
 	for _, f := range l.filters {
 		f.stale = true
 	}
@@ -269,7 +269,7 @@ func (l *link) answerSyncs(ctx context.Context, versions <-chan uint64) error {
 	}
 }
 
-func (l *link) putFilter(f *livepb.Filter) {
+func (l *link) putFilter(f *transientpb.Filter) {
 	t, ok := l.s.cfg.View.Tenant(string(f.Tenant))
 	if !ok {
 		return

@@ -1,4 +1,4 @@
-package live
+package transient
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
-	"github.com/trivium-mq/trivium/kernel/live/livepb"
+	"github.com/trivium-mq/trivium/kernel/transient/transientpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -21,7 +21,7 @@ type source struct {
 	// one that the node has never been sent on this stream.
 	unsent    map[*filter]bool
 	delivered uint32 // batches that are not acknowledged yet
-	synced    uint64 // see livepb.Batch
+	synced    uint64 // see transientpb.Batch
 }
 
 // announce tells the other nodes about a new, changed or unused filter. s.mu is held.
@@ -36,14 +36,14 @@ func (s *Service) announce(f *filter, created bool) {
 	}
 }
 
-// server implements livepb.LiveServer for one process.
+// server implements transientpb.TransientServer for one process.
 type server struct {
 	*Service
 	process context.Context
 }
 
-// Feed implements livepb.LiveServer.
-func (s server) Feed(stream livepb.Live_FeedServer) error {
+// Feed implements transientpb.TransientServer.
+func (s server) Feed(stream transientpb.Transient_FeedServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -98,10 +98,10 @@ func (s *Service) removeSource(node string, src *source) {
 }
 
 // nextUpdate takes up to about batchBytes of a source's unsent changes.
-func (s *Service) nextUpdate(src *source) *livepb.Update {
+func (s *Service) nextUpdate(src *source) *transientpb.Update {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	u, size := &livepb.Update{}, 0
+	u, size := &transientpb.Update{}, 0
 	for f := range src.unsent {
 		if size >= batchBytes {
 			u.More = true
@@ -113,7 +113,7 @@ func (s *Service) nextUpdate(src *source) *livepb.Update {
 			u.Dropped = append(u.Dropped, f.id)
 			continue
 		}
-		u.Put = append(u.Put, &livepb.Filter{Id: f.id, Tenant: []byte(f.tenant.Name()), Text: []byte(f.text), Reliable: f.reliable > 0})
+		u.Put = append(u.Put, &transientpb.Filter{Id: f.id, Tenant: []byte(f.tenant.Name()), Text: []byte(f.text), Reliable: f.reliable > 0})
 		u.Revision = s.cfg.View.State().Revision()
 	}
 	u.Version, u.Delivered, src.delivered = s.version, src.delivered, 0
@@ -121,7 +121,7 @@ func (s *Service) nextUpdate(src *source) *livepb.Update {
 }
 
 // receive delivers a batch to this node's subscribers. It reports false if the stream must end.
-func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *livepb.Batch) bool {
+func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *transientpb.Batch) bool {
 	for _, id := range b.Lost {
 		for _, sub := range s.subscribers(id) {
 			if sub.entry.QoS > 0 {

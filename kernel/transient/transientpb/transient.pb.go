@@ -4,9 +4,9 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: kernel/live/livepb/live.proto
+// source: kernel/transient/transientpb/transient.proto
 
-package livepb
+package transientpb
 
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
@@ -40,7 +40,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[0]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -52,7 +52,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[0]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -65,7 +65,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_kernel_live_livepb_live_proto_rawDescGZIP(), []int{0}
+	return file_kernel_transient_transientpb_transient_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Batch) GetNode() string {
@@ -112,7 +112,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[1]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -124,7 +124,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[1]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -137,7 +137,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_kernel_live_livepb_live_proto_rawDescGZIP(), []int{1}
+	return file_kernel_transient_transientpb_transient_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Message) GetName() []byte {
@@ -187,7 +187,7 @@ type Update struct {
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[2]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -199,7 +199,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[2]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -212,7 +212,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_kernel_live_livepb_live_proto_rawDescGZIP(), []int{2}
+	return file_kernel_transient_transientpb_transient_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Update) GetPut() []*Filter {
@@ -270,7 +270,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[3]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -282,7 +282,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_live_livepb_live_proto_msgTypes[3]
+	mi := &file_kernel_transient_transientpb_transient_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -295,7 +295,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_kernel_live_livepb_live_proto_rawDescGZIP(), []int{3}
+	return file_kernel_transient_transientpb_transient_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Filter) GetId() uint64 {
@@ -326,23 +326,23 @@ func (x *Filter) GetReliable() bool {
 	return false
 }
 
-var File_kernel_live_livepb_live_proto protoreflect.FileDescriptor
+var File_kernel_transient_transientpb_transient_proto protoreflect.FileDescriptor
 
-const file_kernel_live_livepb_live_proto_rawDesc = "" +
+const file_kernel_transient_transientpb_transient_proto_rawDesc = "" +
 	"\n" +
-	"\x1dkernel/live/livepb/live.proto\x12\ftrivium.live\"z\n" +
+	",kernel/transient/transientpb/transient.proto\x12\x11trivium.transient\"\x7f\n" +
 	"\x05Batch\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
-	"\x04lost\x18\x02 \x03(\x04R\x04lost\x121\n" +
-	"\bmessages\x18\x03 \x03(\v2\x15.trivium.live.MessageR\bmessages\x12\x16\n" +
+	"\x04lost\x18\x02 \x03(\x04R\x04lost\x126\n" +
+	"\bmessages\x18\x03 \x03(\v2\x1a.trivium.transient.MessageR\bmessages\x12\x16\n" +
 	"\x06synced\x18\x04 \x01(\x04R\x06synced\"i\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\fR\x06record\x12\x18\n" +
 	"\afilters\x18\x03 \x03(\x04R\afilters\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"\xb2\x01\n" +
-	"\x06Update\x12&\n" +
-	"\x03put\x18\x01 \x03(\v2\x14.trivium.live.FilterR\x03put\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\"\xb7\x01\n" +
+	"\x06Update\x12+\n" +
+	"\x03put\x18\x01 \x03(\v2\x19.trivium.transient.FilterR\x03put\x12\x18\n" +
 	"\adropped\x18\x02 \x03(\x04R\adropped\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x12\n" +
 	"\x04more\x18\x04 \x01(\bR\x04more\x12\x18\n" +
@@ -352,34 +352,34 @@ const file_kernel_live_livepb_live_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\fR\x04text\x12\x1a\n" +
-	"\breliable\x18\x04 \x01(\bR\breliable2=\n" +
-	"\x04Live\x125\n" +
-	"\x04Feed\x12\x13.trivium.live.Batch\x1a\x14.trivium.live.Update(\x010\x01B2Z0github.com/trivium-mq/trivium/kernel/live/livepbb\x06proto3"
+	"\breliable\x18\x04 \x01(\bR\breliable2L\n" +
+	"\tTransient\x12?\n" +
+	"\x04Feed\x12\x18.trivium.transient.Batch\x1a\x19.trivium.transient.Update(\x010\x01B<Z:github.com/trivium-mq/trivium/kernel/transient/transientpbb\x06proto3"
 
 var (
-	file_kernel_live_livepb_live_proto_rawDescOnce sync.Once
-	file_kernel_live_livepb_live_proto_rawDescData []byte
+	file_kernel_transient_transientpb_transient_proto_rawDescOnce sync.Once
+	file_kernel_transient_transientpb_transient_proto_rawDescData []byte
 )
 
-func file_kernel_live_livepb_live_proto_rawDescGZIP() []byte {
-	file_kernel_live_livepb_live_proto_rawDescOnce.Do(func() {
-		file_kernel_live_livepb_live_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kernel_live_livepb_live_proto_rawDesc), len(file_kernel_live_livepb_live_proto_rawDesc)))
+func file_kernel_transient_transientpb_transient_proto_rawDescGZIP() []byte {
+	file_kernel_transient_transientpb_transient_proto_rawDescOnce.Do(func() {
+		file_kernel_transient_transientpb_transient_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_kernel_transient_transientpb_transient_proto_rawDesc), len(file_kernel_transient_transientpb_transient_proto_rawDesc)))
 	})
-	return file_kernel_live_livepb_live_proto_rawDescData
+	return file_kernel_transient_transientpb_transient_proto_rawDescData
 }
 
-var file_kernel_live_livepb_live_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
-var file_kernel_live_livepb_live_proto_goTypes = []any{
-	(*Batch)(nil),   // 0: trivium.live.Batch
-	(*Message)(nil), // 1: trivium.live.Message
-	(*Update)(nil),  // 2: trivium.live.Update
-	(*Filter)(nil),  // 3: trivium.live.Filter
+var file_kernel_transient_transientpb_transient_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_kernel_transient_transientpb_transient_proto_goTypes = []any{
+	(*Batch)(nil),   // 0: trivium.transient.Batch
+	(*Message)(nil), // 1: trivium.transient.Message
+	(*Update)(nil),  // 2: trivium.transient.Update
+	(*Filter)(nil),  // 3: trivium.transient.Filter
 }
-var file_kernel_live_livepb_live_proto_depIdxs = []int32{
-	1, // 0: trivium.live.Batch.messages:type_name -> trivium.live.Message
-	3, // 1: trivium.live.Update.put:type_name -> trivium.live.Filter
-	0, // 2: trivium.live.Live.Feed:input_type -> trivium.live.Batch
-	2, // 3: trivium.live.Live.Feed:output_type -> trivium.live.Update
+var file_kernel_transient_transientpb_transient_proto_depIdxs = []int32{
+	1, // 0: trivium.transient.Batch.messages:type_name -> trivium.transient.Message
+	3, // 1: trivium.transient.Update.put:type_name -> trivium.transient.Filter
+	0, // 2: trivium.transient.Transient.Feed:input_type -> trivium.transient.Batch
+	2, // 3: trivium.transient.Transient.Feed:output_type -> trivium.transient.Update
 	3, // [3:4] is the sub-list for method output_type
 	2, // [2:3] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
@@ -387,26 +387,26 @@ var file_kernel_live_livepb_live_proto_depIdxs = []int32{
 	0, // [0:2] is the sub-list for field type_name
 }
 
-func init() { file_kernel_live_livepb_live_proto_init() }
-func file_kernel_live_livepb_live_proto_init() {
-	if File_kernel_live_livepb_live_proto != nil {
+func init() { file_kernel_transient_transientpb_transient_proto_init() }
+func file_kernel_transient_transientpb_transient_proto_init() {
+	if File_kernel_transient_transientpb_transient_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_live_livepb_live_proto_rawDesc), len(file_kernel_live_livepb_live_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_transient_transientpb_transient_proto_rawDesc), len(file_kernel_transient_transientpb_transient_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_kernel_live_livepb_live_proto_goTypes,
-		DependencyIndexes: file_kernel_live_livepb_live_proto_depIdxs,
-		MessageInfos:      file_kernel_live_livepb_live_proto_msgTypes,
+		GoTypes:           file_kernel_transient_transientpb_transient_proto_goTypes,
+		DependencyIndexes: file_kernel_transient_transientpb_transient_proto_depIdxs,
+		MessageInfos:      file_kernel_transient_transientpb_transient_proto_msgTypes,
 	}.Build()
-	File_kernel_live_livepb_live_proto = out.File
-	file_kernel_live_livepb_live_proto_goTypes = nil
-	file_kernel_live_livepb_live_proto_depIdxs = nil
+	File_kernel_transient_transientpb_transient_proto = out.File
+	file_kernel_transient_transientpb_transient_proto_goTypes = nil
+	file_kernel_transient_transientpb_transient_proto_depIdxs = nil
 }

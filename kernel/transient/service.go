@@ -1,4 +1,4 @@
-// Package live delivers publishes from memory to non-durable subscriptions on all nodes.
+// Package transient delivers publishes from memory to non-durable subscriptions on all nodes.
 //
 // A subscription is an entry of its own node's routing table. Every other node has one entry
 // per distinct filter, and sends one copy of a matching message to each interested node. It
@@ -7,7 +7,7 @@
 //
 // A subscriber that must get messages at least once never sees a gap: if one is lost to a full
 // buffer or a broken link, the subscriber is disconnected before it gets a later one.
-package live
+package transient
 
 import (
 	"context"
@@ -17,8 +17,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/live/livepb"
 	"github.com/trivium-mq/trivium/kernel/metacache"
+	"github.com/trivium-mq/trivium/kernel/transient/transientpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -79,7 +79,7 @@ func New(cfg Config) *Service {
 		}
 	})
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
-		cfg.Router.Register(ctx, kernel.Location{Process: id}, &livepb.Live_ServiceDesc, server{s, ctx})
+		cfg.Router.Register(ctx, kernel.Location{Process: id}, &transientpb.Transient_ServiceDesc, server{s, ctx})
 		signal(s.wake)
 	})
 	cfg.Controller.OnLease(func(bool) {
