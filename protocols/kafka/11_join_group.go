@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // JoinGroup, versions 0-9.
@@ -21,7 +21,7 @@ import (
 // v9: a restarted static leader is told to skip the assignment (KIP-814)
 
 func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
-	q := group.Join{
+	q := coordinator.Join{
 		Group: req.Group, Member: req.MemberID, ProtocolType: req.ProtocolType, ClientID: c.clientID,
 		Session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
 		// Clients below version 4 do not understand MEMBER_ID_REQUIRED (KIP-394).
@@ -39,7 +39,7 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 	q.NewID = newMemberID(prefix)
 	for _, p := range req.Protocols {
 		// The metadata outlives the request's frame.
-		q.Protocols = append(q.Protocols, group.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
+		q.Protocols = append(q.Protocols, coordinator.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
@@ -47,16 +47,16 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 		r.send(resp)
 		return
 	}
-	c.srv.groups.Join(c.client.Identity().Tenant, q, func(j group.Joined) {
+	c.srv.groups.Join(c.client.Identity().Tenant, q, func(j coordinator.Joined) {
 		fillJoined(resp, &j)
 		r.send(resp)
 	})
 }
 
-func fillJoined(resp *kmsg.JoinGroupResponse, j *group.Joined) {
+func fillJoined(resp *kmsg.JoinGroupResponse, j *coordinator.Joined) {
 	resp.ErrorCode, resp.Generation, resp.LeaderID, resp.MemberID = int16(j.Err), j.Generation, j.Leader, j.Member
 	resp.SkipAssignment = j.SkipAssignment
-	if j.Err == group.OK || resp.Version < 7 {
+	if j.Err == coordinator.OK || resp.Version < 7 {
 		resp.ProtocolType, resp.Protocol = &j.ProtocolType, &j.Protocol
 	}
 	for _, m := range j.Members {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // SyncGroup, versions 0-5.
@@ -14,7 +14,7 @@ import (
 // v5: protocol type and name, checked against the group's (KIP-559)
 
 func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
-	q := group.Sync{
+	q := coordinator.Sync{
 		Group: req.Group, Member: req.MemberID, Instance: value(req.InstanceID), Generation: req.Generation,
 		ProtocolType: req.ProtocolType, Protocol: req.Protocol,
 	}
@@ -30,12 +30,12 @@ func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
 		r.send(resp)
 		return
 	}
-	c.srv.groups.Sync(c.client.Identity().Tenant, q, func(s group.Synced) {
+	c.srv.groups.Sync(c.client.Identity().Tenant, q, func(s coordinator.Synced) {
 		resp.ErrorCode, resp.MemberAssignment = int16(s.Err), s.Assignment
 		if resp.MemberAssignment == nil {
 			resp.MemberAssignment = []byte{}
 		}
-		if s.Err == group.OK {
+		if s.Err == coordinator.OK {
 			resp.ProtocolType, resp.Protocol = &s.ProtocolType, &s.Protocol
 		}
 		r.send(resp)

@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // DescribeGroups, versions 0-6.
@@ -31,7 +31,7 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 			out.ErrorCode, out.ErrorMessage = code, new("the group does not exist")
 		}
 		out.State, out.ProtocolType = d.State.String(), d.ProtocolType
-		stable := d.State == group.Stable // Kafka hides the protocol during a rebalance
+		stable := d.State == coordinator.Stable // Kafka hides the protocol during a rebalance
 		if stable {
 			out.Protocol = d.Protocol
 		}
@@ -52,7 +52,7 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 
 // describeGroup describes a classic group for which checkCoordinator has succeeded. A
 // missing group is Dead, with the code GROUP_ID_NOT_FOUND.
-func (c *conn) describeGroup(name string) (d group.Description, code int16) {
+func (c *conn) describeGroup(name string) (d coordinator.Description, code int16) {
 	d, ok := c.srv.groups.Describe(c.groupKey(name))
 	if ok {
 		return d, 0
@@ -63,6 +63,6 @@ func (c *conn) describeGroup(name string) (d group.Description, code int16) {
 	case len(offsets) == 0:
 		return d, kerr.GroupIDNotFound.Code
 	}
-	d.State = group.Empty
+	d.State = coordinator.Empty
 	return d, 0
 }

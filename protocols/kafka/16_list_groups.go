@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // ListGroups, versions 0-5.
@@ -48,7 +48,7 @@ func (c *conn) listClassicGroups(epoch uint64, req *kmsg.ListGroupsRequest, resp
 	}
 	for _, name := range withOffsets {
 		if !listed[name] { // a group that never had members has no protocol type
-			list = append(list, group.Description{Key: c.groupKey(name), State: group.Empty})
+			list = append(list, coordinator.Description{Key: c.groupKey(name), State: coordinator.Empty})
 		}
 	}
 	for _, d := range list {

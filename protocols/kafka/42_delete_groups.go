@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // DeleteGroups, versions 0-2.
@@ -31,7 +31,7 @@ func (c *conn) deleteGroup(name string) int16 {
 	} else if code != 0 {
 		return code
 	}
-	if err := c.srv.groups.Delete(c.ctx, c.groupKey(name)); err != group.OK {
+	if err := c.srv.groups.Delete(c.ctx, c.groupKey(name)); err != coordinator.OK {
 		return int16(err)
 	}
 	return commitCode(c.client.DeleteOffsets(epoch, name))

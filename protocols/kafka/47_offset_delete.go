@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // OffsetDelete, version 0 (KIP-496).
@@ -66,7 +66,7 @@ const consumerProtocolType = "consumer"
 
 // subscribedTopics returns a test for whether any member subscribes to a topic. As in
 // Kafka, a subscription that cannot be parsed covers all topics.
-func subscribedTopics(members []group.Member) func(topic string) bool {
+func subscribedTopics(members []coordinator.Member) func(topic string) bool {
 	topics := make(map[string]bool)
 	for _, m := range members {
 		r := kbin.Reader{Src: m.Metadata}

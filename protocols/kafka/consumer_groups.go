@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // coordinate returns the epoch in which this node coordinates the groups of the connection's
@@ -58,52 +58,52 @@ func (c *conn) committedOffsets(name string) ([]consumergroup.Offset, error) {
 }
 
 // groupKey returns the key of a group in the connection's tenant.
-func (c *conn) groupKey(name string) group.Key {
-	return group.Key{Tenant: c.client.Identity().Tenant, Group: name}
+func (c *conn) groupKey(name string) coordinator.Key {
+	return coordinator.Key{Tenant: c.client.Identity().Tenant, Group: name}
 }
 
-// groupStore implements group.Store on the key-value state of the tenants' home groups.
+// groupStore implements coordinator.Store on the key-value state of the tenants' home groups.
 type groupStore struct{ srv *Server }
 
-func epochOf(key group.Key, epoch uint64) consumergroup.Epoch {
+func epochOf(key coordinator.Key, epoch uint64) consumergroup.Epoch {
 	return consumergroup.Epoch{Tenant: key.Tenant, Number: epoch}
 }
 
-// Load implements group.Store.
-func (m groupStore) Load(_ context.Context, epoch uint64, key group.Key) ([]byte, group.Error) {
+// Load implements coordinator.Store.
+func (m groupStore) Load(_ context.Context, epoch uint64, key coordinator.Key) ([]byte, coordinator.Error) {
 	value, err := m.srv.node.Metadata(epochOf(key, epoch), key.Group)
 	return value, groupError(err)
 }
 
-// Save implements group.Store.
-func (m groupStore) Save(ctx context.Context, epoch uint64, key group.Key, value []byte) group.Error {
+// Save implements coordinator.Store.
+func (m groupStore) Save(ctx context.Context, epoch uint64, key coordinator.Key, value []byte) coordinator.Error {
 	return groupError(m.srv.node.PutMetadata(ctx, epochOf(key, epoch), key.Group, value))
 }
 
-// HasOffsets implements group.Store.
-func (m groupStore) HasOffsets(epoch uint64, key group.Key) bool {
+// HasOffsets implements coordinator.Store.
+func (m groupStore) HasOffsets(epoch uint64, key coordinator.Key) bool {
 	return m.srv.node.HasOffsets(epochOf(key, epoch), key.Group)
 }
 
 // groupError maps a kernel error to a group error.
-func groupError(err error) group.Error {
+func groupError(err error) coordinator.Error {
 	switch kernel.CodeOf(err) {
 	case kernel.CodePressure:
 		// The disk is full; the group continues from memory.
-		return group.OK
+		return coordinator.OK
 	case kernel.CodeFenced:
-		return group.NotCoordinator
+		return coordinator.NotCoordinator
 	case kernel.CodeTooLarge:
-		return group.Full
+		return coordinator.Full
 	}
 	if err != nil {
-		return group.NotAvailable
+		return coordinator.NotAvailable
 	}
-	return group.OK
+	return coordinator.OK
 }
 
-// Unreadable implements group.Store.
-func (m groupStore) Unreadable(key group.Key, err error) {
+// Unreadable implements coordinator.Store.
+func (m groupStore) Unreadable(key coordinator.Key, err error) {
 	m.srv.cfg.Log.Error().Err(err).Str("tenant", key.Tenant).Str("group", key.Group).
 		Msg("failed to read consumer group metadata; members must rejoin")
 }

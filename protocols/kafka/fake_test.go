@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/users"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -112,7 +112,7 @@ func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.
 
 func (n *fakeNode) BeginScram(string, string, net.Addr) (*users.Scram, bool) { return nil, false }
 
-func groupKeyOf(name string) group.Key { return group.Key{Tenant: "/", Group: name} }
+func groupKeyOf(name string) coordinator.Key { return coordinator.Key{Tenant: "/", Group: name} }
 
 func (n *fakeNode) Coordinate(tenant string) (consumergroup.Epoch, context.Context, error) {
 	n.mu.Lock()

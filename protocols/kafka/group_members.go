@@ -4,13 +4,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // GroupMembers decodes the members of a consumer group from its stored metadata, for
 // listings. It returns nil if the metadata is malformed. The result does not alias it.
 func GroupMembers(metadata []byte) (members []kernel.GroupMember) {
-	group.StoredMembers(metadata, func(protocolType, id, clientID, host string, assignment []byte) {
+	coordinator.StoredMembers(metadata, func(protocolType, id, clientID, host string, assignment []byte) {
 		m := kernel.GroupMember{ID: id, ClientID: clientID, Host: host, Assignment: map[string][]int32{}}
 		var a kmsg.ConsumerMemberAssignment
 		if protocolType == "consumer" && a.ReadFrom(assignment) == nil { // other types, such as "connect", have other formats

@@ -14,7 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -57,7 +57,7 @@ type Config struct {
 	// responses are kept small; 0 is 256 MiB.
 	FetchMemory int64
 	// Groups bounds the consumer groups.
-	Groups group.Limits
+	Groups coordinator.Limits
 	Log    zerolog.Logger
 }
 
@@ -102,7 +102,7 @@ type Server struct {
 	auto            broker.Settings // topic auto-creation
 	plain           endpoint        // advertised; empty = the address each client connected to
 	secure          endpoint        // the same for clients with TLS
-	groups          *group.Coordinator
+	groups          *coordinator.Coordinator
 	shareMembers    shareMembers
 	memory          *semaphore.Weighted // bytes of large requests held
 	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
@@ -151,7 +151,7 @@ func newServer(n node, cfg Config) (*Server, error) {
 	s.fetches = semaphore.NewWeighted(cfg.FetchMemory)
 	s.ctx, s.abort = context.WithCancel(context.Background())
 	s.drain, s.finish = context.WithCancel(context.Background())
-	s.groups = group.NewCoordinator(cfg.Groups, groupStore{s})
+	s.groups = coordinator.NewCoordinator(cfg.Groups, groupStore{s})
 	return s, nil
 }
 
@@ -182,7 +182,7 @@ func parseAdvertise(addr string) (e endpoint, err error) {
 
 // groupSize returns the number of members of a consumer group that this node coordinates.
 func (s *Server) groupSize(tenant, name string) int {
-	d, _ := s.groups.Describe(group.Key{Tenant: tenant, Group: name})
+	d, _ := s.groups.Describe(coordinator.Key{Tenant: tenant, Group: name})
 	return len(d.Members)
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
 
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // start serves a node on loopback for the duration of the test.
 func start(t testing.TB, n node, change func(*Config)) (addr string, s *Server) {
 	t.Helper()
-	cfg := Config{NodeID: 3, ClusterID: "test-cluster", Log: zerolog.Nop(), Groups: group.Limits{InitialDelay: time.Millisecond}}
+	cfg := Config{NodeID: 3, ClusterID: "test-cluster", Log: zerolog.Nop(), Groups: coordinator.Limits{InitialDelay: time.Millisecond}}
 	if change != nil {
 		change(&cfg)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // Limits of share group membership.
@@ -30,7 +30,7 @@ const (
 // The zero value is ready to use, and it is safe for concurrent use.
 type shareMembers struct {
 	mu     sync.Mutex
-	groups map[group.Key]*shareMembership
+	groups map[coordinator.Key]*shareMembership
 	bytes  int
 	swept  time.Time
 }
@@ -78,7 +78,7 @@ func (m *shareMember) size() int {
 
 // live returns a group without its expired members, or nil if it has none. The caller
 // holds mu.
-func (s *shareMembers) live(key group.Key, now time.Time) *shareMembership {
+func (s *shareMembers) live(key coordinator.Key, now time.Time) *shareMembership {
 	g := s.groups[key]
 	if g == nil {
 		return nil
@@ -92,7 +92,7 @@ func (s *shareMembers) live(key group.Key, now time.Time) *shareMembership {
 }
 
 // remove deletes a member, and its group if that becomes empty. The caller holds mu.
-func (s *shareMembers) remove(key group.Key, id string) {
+func (s *shareMembers) remove(key coordinator.Key, id string) {
 	g := s.groups[key]
 	m := g.members[id]
 	s.bytes -= m.size()
@@ -104,7 +104,7 @@ func (s *shareMembers) remove(key group.Key, id string) {
 
 // member returns a member if epoch is its current one, or its previous one in case a
 // response was lost.
-func (s *shareMembers) member(key group.Key, id string, epoch int32, now time.Time) (shareMember, *kerr.Error) {
+func (s *shareMembers) member(key coordinator.Key, id string, epoch int32, now time.Time) (shareMember, *kerr.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.live(key, now)
@@ -123,7 +123,7 @@ func (s *shareMembers) member(key group.Key, id string, epoch int32, now time.Ti
 
 // put adds or replaces a member and returns its epoch, which is raised if it is new or
 // changed. ok is false if a limit is reached.
-func (s *shareMembers) put(key group.Key, m shareMember, changed bool, now time.Time) (epoch int32, ok bool) {
+func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now time.Time) (epoch int32, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now.Sub(s.swept) > shareSweepInterval {
@@ -151,14 +151,14 @@ func (s *shareMembers) put(key group.Key, m shareMember, changed bool, now time.
 		m.previousEpoch, m.epoch = m.epoch, g.epoch
 	}
 	if s.groups == nil {
-		s.groups = map[group.Key]*shareMembership{}
+		s.groups = map[coordinator.Key]*shareMembership{}
 	}
 	g.members[m.id], s.groups[key], s.bytes = m, g, bytes
 	return m.epoch, true
 }
 
 // leave removes a member and reports whether it existed.
-func (s *shareMembers) leave(key group.Key, id string) bool {
+func (s *shareMembers) leave(key coordinator.Key, id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.groups[key]
@@ -173,7 +173,7 @@ func (s *shareMembers) leave(key group.Key, id string) bool {
 }
 
 // describe returns a group's epoch and its members by ID.
-func (s *shareMembers) describe(key group.Key) (epoch int32, members []shareMember) {
+func (s *shareMembers) describe(key coordinator.Key) (epoch int32, members []shareMember) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.live(key, time.Now())

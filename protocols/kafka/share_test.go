@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // The durations are examples from the documentation of java.time.Duration.parse.
@@ -26,7 +26,7 @@ func TestParseOffsetResetByDuration(t *testing.T) {
 
 func TestShareMembersExpire(t *testing.T) {
 	var s shareMembers
-	key, now := group.Key{Group: "g"}, time.Now()
+	key, now := coordinator.Key{Group: "g"}, time.Now()
 	epoch, _ := s.put(key, shareMember{id: "m", expires: now.Add(time.Minute)}, true, now)
 	if _, err := s.member(key, "m", epoch, now.Add(time.Minute)); err != nil {
 		t.Errorf("at the session timeout: got %v, want the member", err)

@@ -1,4 +1,4 @@
-package group
+package coordinator
 
 import (
 	"encoding/binary"
@@ -60,7 +60,7 @@ func appendText[T string | []byte](b []byte, s T) []byte {
 }
 
 // errBadMetadata is wrapped by all decoding errors.
-var errBadMetadata = errors.New("group: malformed group metadata")
+var errBadMetadata = errors.New("coordinator: malformed group metadata")
 
 // decodeMetadata decodes and validates group metadata. The result does not alias b.
 func decodeMetadata(b []byte) (*groupMetadata, error) {

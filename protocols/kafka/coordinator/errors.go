@@ -1,4 +1,4 @@
-package group
+package coordinator
 
 // Error is a Kafka error code.
 type Error int16
