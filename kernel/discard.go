@@ -164,7 +164,7 @@ func (d *Discards) All() iter.Seq2[DiscardReason, uint64] {
 }
 
 // DiscardSource names the group as the origin of discarded messages.
-func (a GroupAddress) DiscardSource() DiscardSource {
+func (a ShareGroupAddress) DiscardSource() DiscardSource {
 	if a.IsOwn() {
 		return DiscardSource{Tenant: a.Tenant, Queue: a.Topic}
 	}

@@ -12,8 +12,8 @@ const (
 	sessionPrefix = "$session/" // groups of durable sessions; no client can name one
 )
 
-// GroupAddress names a share group: a group on a topic of one tenant.
-type GroupAddress struct {
+// ShareGroupAddress names a share group: a group on a topic of one tenant.
+type ShareGroupAddress struct {
 	Tenant string
 	Kind   TopicKind
 	Group  string
@@ -21,14 +21,14 @@ type GroupAddress struct {
 }
 
 // QueueAddress is the address of a queue's own group.
-func QueueAddress(tenant, queue string) GroupAddress {
-	return GroupAddress{Tenant: tenant, Group: queue, Topic: queue}
+func QueueAddress(tenant, queue string) ShareGroupAddress {
+	return ShareGroupAddress{Tenant: tenant, Group: queue, Topic: queue}
 }
 
 // SessionAddress is the address of the group through which one durable session
 // reads one topic.
-func SessionAddress(tenant, clientID string, kind TopicKind, topic string) GroupAddress {
-	return GroupAddress{Tenant: tenant, Kind: kind, Group: sessionPrefix + clientID, Topic: topic}
+func SessionAddress(tenant, clientID string, kind TopicKind, topic string) ShareGroupAddress {
+	return ShareGroupAddress{Tenant: tenant, Kind: kind, Group: sessionPrefix + clientID, Topic: topic}
 }
 
 // IsShare reports whether name is written as a share address, well formed or
@@ -40,7 +40,7 @@ func IsShare(name string) bool {
 // ParseShare parses "$share/<group>/<topic>" or "$queue/<queue>". The group
 // percent-encodes % / + and #. A queue name is taken literally and is never created, so
 // create is false for it. A topic with wildcards gives an address of kind Filter.
-func ParseShare(tenant, name string) (addr GroupAddress, create bool, err error) {
+func ParseShare(tenant, name string) (addr ShareGroupAddress, create bool, err error) {
 	if q, ok := strings.CutPrefix(name, queuePrefix); ok {
 		if q == "" {
 			return addr, false, Errorf(CodeInvalidName, "share", name, "the queue name is empty")
@@ -66,22 +66,22 @@ func ParseShare(tenant, name string) (addr GroupAddress, create bool, err error)
 	if HasWildcard(topic) {
 		kind = Filter
 	}
-	return GroupAddress{Tenant: tenant, Kind: kind, Group: group, Topic: topic}, true, nil
+	return ShareGroupAddress{Tenant: tenant, Kind: kind, Group: group, Topic: topic}, true, nil
 }
 
 // String returns the address as $share/<group>/<topic>.
-func (a GroupAddress) String() string {
+func (a ShareGroupAddress) String() string {
 	return sharePrefix + escapeGroup(a.Group) + "/" + a.Topic
 }
 
 // IsOwn reports whether the address is a queue's own group.
-func (a GroupAddress) IsOwn() bool { return a.Kind == Plain && a.Group == a.Topic }
+func (a ShareGroupAddress) IsOwn() bool { return a.Kind == Plain && a.Group == a.Topic }
 
 // IsSession reports whether the group belongs to one durable session.
-func (a GroupAddress) IsSession() bool { return strings.HasPrefix(a.Group, sessionPrefix) }
+func (a ShareGroupAddress) IsSession() bool { return strings.HasPrefix(a.Group, sessionPrefix) }
 
 // Session returns the client id of the session that the group belongs to.
-func (a GroupAddress) Session() (clientID string, ok bool) {
+func (a ShareGroupAddress) Session() (clientID string, ok bool) {
 	return strings.CutPrefix(a.Group, sessionPrefix)
 }
 

@@ -8,7 +8,7 @@ type QoS2Delivery struct {
 	// use until PUBCOMP.
 	Received bool
 
-	Group     GroupAddress // zero if the group was deleted
+	Group     ShareGroupAddress // zero if the group was deleted
 	Partition int32
 	Offset    int64
 }

@@ -25,16 +25,18 @@ type TopicRoute struct {
 }
 
 // Address returns the address of the route's share group.
-func (r *TopicRoute) Address() GroupAddress {
-	return GroupAddress{Tenant: r.Tenant, Group: routePrefix + r.Name, Topic: r.Topic}
+func (r *TopicRoute) Address() ShareGroupAddress {
+	return ShareGroupAddress{Tenant: r.Tenant, Group: routePrefix + r.Name, Topic: r.Topic}
 }
 
 // Route returns the name of the topic route that the group belongs to.
-func (a GroupAddress) Route() (name string, ok bool) { return strings.CutPrefix(a.Group, routePrefix) }
+func (a ShareGroupAddress) Route() (name string, ok bool) {
+	return strings.CutPrefix(a.Group, routePrefix)
+}
 
 // IsPrivate reports whether the group belongs to a session or a topic route. Clients
 // cannot name such a group, and it is not a queue.
-func (a GroupAddress) IsPrivate() bool { return isPrivateGroup(a.Group) }
+func (a ShareGroupAddress) IsPrivate() bool { return isPrivateGroup(a.Group) }
 
 func isPrivateGroup(name string) bool {
 	return strings.HasPrefix(name, sessionPrefix) || strings.HasPrefix(name, routePrefix)

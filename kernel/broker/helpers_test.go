@@ -125,7 +125,7 @@ func ready(b *Broker, queue string) int64 {
 }
 
 // storeOf returns the store of a topic's leader, once it has applied the current catalog.
-func storeOf(t testing.TB, b *Broker, topic *kernel.Topic) *store.Group {
+func storeOf(t testing.TB, b *Broker, topic *kernel.Topic) *store.Replica {
 	t.Helper()
 	var l *leader.Leader
 	until(t, "this node leads "+topic.Location.String(), func() (ok bool) { l, ok = b.host.Leader(topic.Location); return ok })

@@ -678,7 +678,7 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 				if err := fn(holder, []topology.SubscriptionGroup{
 					{Address: kernel.SessionAddress("/", holder, kernel.Filter, "a/#"), Create: true},
 					{Address: kernel.SessionAddress("/", holder, kernel.Filter, "b/#"), Create: true},
-					{Address: kernel.GroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}, Create: true},
+					{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}, Create: true},
 				}); err != nil {
 					t.Error(err)
 				}

@@ -70,7 +70,7 @@ func TestReplyQueuesAreUnlisted(t *testing.T) {
 		t.Error("got a status, want none")
 	}
 	consumers, _ := b.Status.Consumers(soon(t), "/", "")
-	if n := len(b.Status.Queues("/")) + len(b.Status.Groups(func(kernel.GroupAddress) bool { return true })) + len(b.Status.Topics(func(*kernel.Topic) bool { return true })) + len(consumers); n != 0 {
+	if n := len(b.Status.Queues("/")) + len(b.Status.Groups(func(kernel.ShareGroupAddress) bool { return true })) + len(b.Status.Topics(func(*kernel.Topic) bool { return true })) + len(consumers); n != 0 {
 		t.Errorf("%d objects are listed", n)
 	}
 	if l := placed(t, b, name); l != kernel.NoLimits() {

@@ -180,7 +180,7 @@ func TestRetainedExpires(t *testing.T) {
 }
 
 // homeStore returns the store of the home group of a connection's tenant.
-func homeStore(t testing.TB, c *Conn) *store.Group {
+func homeStore(t testing.TB, c *Conn) *store.Replica {
 	return storeOf(t, c.b, &kernel.Topic{Location: c.Tenant().Home()})
 }
 

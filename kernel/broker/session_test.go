@@ -51,7 +51,7 @@ func subscribe(t testing.TB, s *session.Session, filter string, qos byte) (sessi
 }
 
 // sessionStore returns the store that holds the sessions of the default tenant.
-func sessionStore(t testing.TB, b *Broker) *store.Group {
+func sessionStore(t testing.TB, b *Broker) *store.Replica {
 	t.Helper()
 	tenant, _ := b.View.Tenant(kernel.DefaultTenant)
 	return storeOf(t, b, &kernel.Topic{Location: tenant.Home()})
@@ -501,7 +501,7 @@ func TestResumeRepairsShareGroups(t *testing.T) {
 	detach(s, time.Hour)
 	must(t, b.Topology.Unsubscribe(soon(t), "c", []topology.SubscriptionGroup{
 		{Address: kernel.SessionAddress("/", "c", kernel.Filter, "a/#")},
-		{Address: kernel.GroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}},
+		{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "b/#"}},
 	}, func() bool { return true }))
 	s, _ = attach(t, c, "c", false, time.Hour)
 	for _, filter := range filters {

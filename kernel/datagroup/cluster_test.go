@@ -193,9 +193,9 @@ func (s faultyStream) RecvMsg(m any) error {
 type testQueue struct {
 	*testCluster
 	loc   kernel.Location
-	store *store.Group
+	store *store.Replica
 	set   *store.TargetSet
-	id    store.GroupID
+	id    store.ShareGroupID
 
 	joinMu    sync.Mutex
 	joins     []JoinRequest
@@ -216,7 +216,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 	}
 	batch := replica.NewBatch(store.VolatileTerm)
 	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, []int32{0}, kernel.Retention{}, 1)
-	batch.CreateGroup(store.GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
+	batch.CreateGroup(store.ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
 	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)
 	}

@@ -64,7 +64,7 @@ type KV struct{ Key, Value []byte }
 // JoinRequest describes a new consumer.
 type JoinRequest struct {
 	Topic kernel.TopicID
-	Group string // kernel.GroupAddress.Group
+	Group string // kernel.ShareGroupAddress.Group
 	// Revision is a catalog revision at which the share group existed.
 	Revision uint64
 	Options  kernel.ConsumerOptions
@@ -83,7 +83,7 @@ type JoinRequest struct {
 
 // ordered reports whether the share group is private to an MQTT session. The leader merges the
 // deliveries of a session's groups in publish order.
-func (r *JoinRequest) ordered() bool { return kernel.GroupAddress{Group: r.Group}.IsSession() }
+func (r *JoinRequest) ordered() bool { return kernel.ShareGroupAddress{Group: r.Group}.IsSession() }
 
 // Abandoner is a Member that can be removed without its consumer's consent, because its node
 // is unreachable or it is about to join again.

@@ -30,13 +30,13 @@ func (e *Error) Err() error {
 }
 
 // NewGroupAddress converts a.
-func NewGroupAddress(a kernel.GroupAddress) *GroupAddress {
-	return &GroupAddress{Tenant: []byte(a.Tenant), Kind: uint32(a.Kind), Group: []byte(a.Group), Topic: []byte(a.Topic)}
+func NewGroupAddress(a kernel.ShareGroupAddress) *ShareGroupAddress {
+	return &ShareGroupAddress{Tenant: []byte(a.Tenant), Kind: uint32(a.Kind), Group: []byte(a.Group), Topic: []byte(a.Topic)}
 }
 
 // Kernel converts a, which may be nil.
-func (a *GroupAddress) Kernel() kernel.GroupAddress {
-	return kernel.GroupAddress{
+func (a *ShareGroupAddress) Kernel() kernel.ShareGroupAddress {
+	return kernel.ShareGroupAddress{
 		Tenant: string(a.GetTenant()), Kind: kernel.TopicKind(a.GetKind()), Group: string(a.GetGroup()), Topic: string(a.GetTopic()),
 	}
 }

@@ -129,8 +129,8 @@ func (*Empty) Descriptor() ([]byte, []int) {
 	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{1}
 }
 
-// GroupAddress names a share group.
-type GroupAddress struct {
+// ShareGroupAddress names a share group.
+type ShareGroupAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -140,20 +140,20 @@ type GroupAddress struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *GroupAddress) Reset() {
-	*x = GroupAddress{}
+func (x *ShareGroupAddress) Reset() {
+	*x = ShareGroupAddress{}
 	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *GroupAddress) String() string {
+func (x *ShareGroupAddress) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*GroupAddress) ProtoMessage() {}
+func (*ShareGroupAddress) ProtoMessage() {}
 
-func (x *GroupAddress) ProtoReflect() protoreflect.Message {
+func (x *ShareGroupAddress) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -165,33 +165,33 @@ func (x *GroupAddress) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use GroupAddress.ProtoReflect.Descriptor instead.
-func (*GroupAddress) Descriptor() ([]byte, []int) {
+// Deprecated: Use ShareGroupAddress.ProtoReflect.Descriptor instead.
+func (*ShareGroupAddress) Descriptor() ([]byte, []int) {
 	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *GroupAddress) GetTenant() []byte {
+func (x *ShareGroupAddress) GetTenant() []byte {
 	if x != nil {
 		return x.Tenant
 	}
 	return nil
 }
 
-func (x *GroupAddress) GetKind() uint32 {
+func (x *ShareGroupAddress) GetKind() uint32 {
 	if x != nil {
 		return x.Kind
 	}
 	return 0
 }
 
-func (x *GroupAddress) GetGroup() []byte {
+func (x *ShareGroupAddress) GetGroup() []byte {
 	if x != nil {
 		return x.Group
 	}
 	return nil
 }
 
-func (x *GroupAddress) GetTopic() []byte {
+func (x *ShareGroupAddress) GetTopic() []byte {
 	if x != nil {
 		return x.Topic
 	}
@@ -382,8 +382,8 @@ const file_kernel_kernelpb_kernel_proto_rawDesc = "" +
 	"\x06object\x18\x02 \x01(\tR\x06object\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\fR\x06detail\"\a\n" +
-	"\x05Empty\"f\n" +
-	"\fGroupAddress\x12\x16\n" +
+	"\x05Empty\"k\n" +
+	"\x11ShareGroupAddress\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\fR\x05group\x12\x14\n" +
@@ -417,12 +417,12 @@ func file_kernel_kernelpb_kernel_proto_rawDescGZIP() []byte {
 
 var file_kernel_kernelpb_kernel_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_kernel_kernelpb_kernel_proto_goTypes = []any{
-	(*Error)(nil),        // 0: trivium.kernel.Error
-	(*Empty)(nil),        // 1: trivium.kernel.Empty
-	(*GroupAddress)(nil), // 2: trivium.kernel.GroupAddress
-	(*Position)(nil),     // 3: trivium.kernel.Position
-	(*Record)(nil),       // 4: trivium.kernel.Record
-	(*Header)(nil),       // 5: trivium.kernel.Header
+	(*Error)(nil),             // 0: trivium.kernel.Error
+	(*Empty)(nil),             // 1: trivium.kernel.Empty
+	(*ShareGroupAddress)(nil), // 2: trivium.kernel.ShareGroupAddress
+	(*Position)(nil),          // 3: trivium.kernel.Position
+	(*Record)(nil),            // 4: trivium.kernel.Record
+	(*Header)(nil),            // 5: trivium.kernel.Header
 }
 var file_kernel_kernelpb_kernel_proto_depIdxs = []int32{
 	5, // 0: trivium.kernel.Record.headers:type_name -> trivium.kernel.Header

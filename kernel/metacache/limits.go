@@ -7,7 +7,7 @@ import (
 )
 
 // Declaration returns the queue declaration of a share group of topic t, or nil.
-func Declaration(t *kernel.Topic, g *catalog.Group) *kernel.Queue {
+func Declaration(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
 	if g.Address.IsOwn() {
 		return t.Queue
 	}
@@ -15,7 +15,7 @@ func Declaration(t *kernel.Topic, g *catalog.Group) *kernel.Queue {
 }
 
 // QueueType returns the declared type of a share group of topic t, or Classic.
-func QueueType(t *kernel.Topic, g *catalog.Group) kernel.QueueType {
+func QueueType(t *kernel.Topic, g *catalog.ShareGroup) kernel.QueueType {
 	if q := Declaration(t, g); q != nil {
 		return q.Type
 	}
@@ -23,7 +23,7 @@ func QueueType(t *kernel.Topic, g *catalog.Group) kernel.QueueType {
 }
 
 // QueueName returns the name under which a share group appears as a queue.
-func QueueName(a kernel.GroupAddress) string {
+func QueueName(a kernel.ShareGroupAddress) string {
 	if a.IsOwn() {
 		return a.Topic
 	}
@@ -31,10 +31,10 @@ func QueueName(a kernel.GroupAddress) string {
 }
 
 // CreatedByKafka reports whether a share group was created by Kafka and never declared.
-func CreatedByKafka(g *catalog.Group) bool { return g.AcquiredLimit > 0 }
+func CreatedByKafka(g *catalog.ShareGroup) bool { return g.AcquiredLimit > 0 }
 
 // queueOf is Declaration, except that a provisional queue counts as one without arguments.
-func queueOf(t *kernel.Topic, g *catalog.Group) *kernel.Queue {
+func queueOf(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
 	if g.Address.IsOwn() && t.Queue == nil && !g.Auto {
 		return &kernel.Queue{Durable: true}
 	}
@@ -43,7 +43,7 @@ func queueOf(t *kernel.Topic, g *catalog.Group) *kernel.Queue {
 
 // QueuePolicies returns the policies that apply to a share group of topic; none if the group
 // is not a queue.
-func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.Group) policy.Effective {
+func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.ShareGroup) policy.Effective {
 	if q := queueOf(topic, g); q != nil {
 		return t.Policies().Queue(QueueName(g.Address), q.Type)
 	}
@@ -60,7 +60,7 @@ func (v *View) policies(tenant string) *policy.Set {
 
 // Limits returns the limits of a share group of topic t, from its declaration and the current
 // policies, or nil if it has none.
-func (v *View) Limits(t *kernel.Topic, g *catalog.Group) *kernel.Limits {
+func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 	l, q := kernel.NoLimits(), queueOf(t, g)
 	switch {
 	case g.Route != nil:

@@ -21,7 +21,7 @@ type Tenant struct {
 	created  uint64
 	dropped  atomic.Bool
 	policies atomic.Pointer[policy.Set]
-	routes   atomic.Pointer[pmap.Map[*catalog.Group]] // by route name
+	routes   atomic.Pointer[pmap.Map[*catalog.ShareGroup]] // by route name
 
 	mu    sync.Mutex // serializes stores to table
 	table atomic.Pointer[routing.Table]
@@ -46,13 +46,13 @@ func (t *Tenant) Dropped() bool { return t.dropped.Load() }
 func (t *Tenant) Policies() *policy.Set { return t.policies.Load() }
 
 // Group returns a share group, which must not be modified.
-func (t *Tenant) Group(addr kernel.GroupAddress) (*catalog.Group, bool) {
+func (t *Tenant) Group(addr kernel.ShareGroupAddress) (*catalog.ShareGroup, bool) {
 	_, g := Lookup(t.view.State(), addr)
 	return g, g != nil
 }
 
 // Routes returns the share groups of the tenant's topic routes by route name.
-func (t *Tenant) Routes() pmap.Map[*catalog.Group] { return *t.routes.Load() }
+func (t *Tenant) Routes() pmap.Map[*catalog.ShareGroup] { return *t.routes.Load() }
 
 // PutSubscription adds a non-durable subscription to this node's table.
 func (t *Tenant) PutSubscription(s *routing.Subscription) {

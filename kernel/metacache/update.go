@@ -23,7 +23,7 @@ type update struct {
 // draft is the next state of a Tenant.
 type draft struct {
 	table         *routing.Table
-	routes        pmap.Map[*catalog.Group]
+	routes        pmap.Map[*catalog.ShareGroup]
 	policyChanged bool
 }
 
@@ -53,7 +53,7 @@ func (u *update) rebuild() {
 	u.after.Exchanges(func(x *kernel.Exchange) { u.apply(catalog.PutExchange{Exchange: *x}) })
 	u.after.Topics(func(t *kernel.Topic) { u.putTopic(t.ID) })
 	u.after.Bindings(func(b *catalog.Binding) { u.apply(catalog.PutBinding{Binding: *b}) })
-	u.after.Groups(func(g *catalog.Group) { u.updateRoute(g.Topic, g.Address.Group) })
+	u.after.Groups(func(g *catalog.ShareGroup) { u.updateRoute(g.Topic, g.Address.Group) })
 }
 
 func (u *update) apply(op catalog.Op) {
@@ -87,10 +87,10 @@ func (u *update) apply(op catalog.Op) {
 		u.putTopic(op.Topic.ID)
 	case catalog.DropTopic:
 		u.dropTopic(op.ID)
-	case catalog.PutGroup:
+	case catalog.PutShareGroup:
 		u.updateRoute(op.Group.Topic, op.Group.Address.Group)
 		u.updateSubscribed(op.Group.Topic)
-	case catalog.DropGroup:
+	case catalog.DropShareGroup:
 		u.updateRoute(op.Topic, op.Group)
 		u.updateSubscribed(op.Topic)
 	case catalog.PutHolder:
@@ -108,7 +108,7 @@ func (u *update) putTenant(name string) {
 	}
 	t := &Tenant{view: u.view, name: name, home: spec.Home, created: created(u.after, name)}
 	t.table.Store(routing.New(name))
-	t.routes.Store(&pmap.Map[*catalog.Group]{})
+	t.routes.Store(&pmap.Map[*catalog.ShareGroup]{})
 	u.copyTenants()
 	u.tenants[name] = t
 }
@@ -142,7 +142,7 @@ func (u *update) dropTopic(id kernel.TopicID) {
 	if t, ok := u.before.TopicByID(id); ok {
 		d := u.draft(t.Tenant)
 		d.table = d.table.DropTopic(id)
-		u.before.GroupsOf(id, func(g *catalog.Group) { u.updateRoute(id, g.Address.Group) })
+		u.before.GroupsOf(id, func(g *catalog.ShareGroup) { u.updateRoute(id, g.Address.Group) })
 	}
 }
 
@@ -161,14 +161,14 @@ func (u *update) updateSubscribed(id kernel.TopicID) {
 // subscribed reports whether a subscription reads a plain topic. Routing ignores the flag of
 // the other kinds, which may have very many groups.
 func subscribed(s *catalog.State, t *kernel.Topic) bool {
-	return t.Kind == kernel.Plain && s.AnyGroup(t.ID, func(g *catalog.Group) bool {
+	return t.Kind == kernel.Plain && s.AnyGroup(t.ID, func(g *catalog.ShareGroup) bool {
 		return g.Address.IsSession() || g.Auto && Declaration(t, g) == nil || s.Holders(t.ID, g.Address.Group) > 0
 	})
 }
 
 // updateRoute updates the index of topic routes for a share group that changed.
 func (u *update) updateRoute(topic kernel.TopicID, group string) {
-	name, ok := kernel.GroupAddress{Group: group}.Route()
+	name, ok := kernel.ShareGroupAddress{Group: group}.Route()
 	if !ok {
 		return
 	}

@@ -90,7 +90,7 @@ func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
 }
 
 // Lookup returns the share group at an address and its topic, or nil for each that is missing.
-func Lookup(s *catalog.State, addr kernel.GroupAddress) (*kernel.Topic, *catalog.Group) {
+func Lookup(s *catalog.State, addr kernel.ShareGroupAddress) (*kernel.Topic, *catalog.ShareGroup) {
 	topic, ok := s.Topic(addr.Tenant, addr.Kind, addr.Topic)
 	if !ok {
 		return nil, nil
@@ -100,13 +100,13 @@ func Lookup(s *catalog.State, addr kernel.GroupAddress) (*kernel.Topic, *catalog
 }
 
 // HasFixedKind reports whether the text of a share address determines its kind.
-func HasFixedKind(addr kernel.GroupAddress) bool {
+func HasFixedKind(addr kernel.ShareGroupAddress) bool {
 	return addr.IsOwn() || kernel.HasWildcard(addr.Topic)
 }
 
 // ExistingGroup sets the kind of a parsed share address to that of the first existing group
 // that accept takes. A nil accept takes any.
-func ExistingGroup(s *catalog.State, addr kernel.GroupAddress, accept func(kernel.GroupAddress) bool) (_ kernel.GroupAddress, found bool) {
+func ExistingGroup(s *catalog.State, addr kernel.ShareGroupAddress, accept func(kernel.ShareGroupAddress) bool) (_ kernel.ShareGroupAddress, found bool) {
 	if HasFixedKind(addr) {
 		return addr, false
 	}

@@ -38,7 +38,7 @@ func dump(v *View) string {
 			table.Route(&m, x.Name, &routing.Message{Key: "k"}) // shows the alternate exchange
 			fmt.Fprintln(&b, x, len(m.Topics))
 		})
-		t.Routes().Each(func(g *catalog.Group) { fmt.Fprintln(&b, g.Address, g.Created) })
+		t.Routes().Each(func(g *catalog.ShareGroup) { fmt.Fprintln(&b, g.Address, g.Created) })
 		fmt.Fprintf(&b, "%p\n", t.Policies().Exchange("x"))
 	}
 	return b.String()
@@ -71,8 +71,8 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 	}
 	recreated := topic
 	recreated.ID = kernel.TopicID{byte(s.Revision()), byte(s.Revision() >> 8), 1}
-	putGroup := catalog.PutGroup{Group: catalog.Group{
-		Address: kernel.GroupAddress{Tenant: tenant, Kind: kind, Group: group, Topic: name}, Topic: topic.ID, Auto: flag("auto"),
+	putGroup := catalog.PutShareGroup{Group: catalog.ShareGroup{
+		Address: kernel.ShareGroupAddress{Tenant: tenant, Kind: kind, Group: group, Topic: name}, Topic: topic.ID, Auto: flag("auto"),
 	}}
 	putExchange := catalog.PutExchange{Exchange: kernel.Exchange{Tenant: tenant, Name: exchange, Type: kernel.Direct, AutoDelete: exchange == "y"}}
 	return rapid.SampledFrom([][]catalog.Op{
@@ -80,7 +80,7 @@ func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 		{catalog.PutTopic{Topic: topic}, putGroup},
 		{catalog.DropTopic{ID: topic.ID}},
 		{catalog.DropTopic{ID: topic.ID}, catalog.PutTopic{Topic: recreated}},
-		{catalog.DropGroup{Topic: topic.ID, Group: group}},
+		{catalog.DropShareGroup{Topic: topic.ID, Group: group}},
 		{catalog.PutHolder{Topic: topic.ID, Group: group, Holder: "c"}},
 		{catalog.DropHolder{Topic: topic.ID, Group: group, Holder: "c"}},
 		{putExchange, catalog.PutBinding{Binding: binding}},
@@ -133,7 +133,7 @@ func TestUnrelatedChangeKeepsTableAndDirectory(t *testing.T) {
 	tenant, _ := v.Tenant("/")
 	table, directory := tenant.Table(), v.Directory()
 	commit(v, catalog.PutValue{Key: "k", Value: []byte("v")},
-		catalog.PutGroup{Group: catalog.Group{Address: kernel.SessionAddress("/", "c", kernel.Filter, "a/#"), Topic: id}})
+		catalog.PutShareGroup{Group: catalog.ShareGroup{Address: kernel.SessionAddress("/", "c", kernel.Filter, "a/#"), Topic: id}})
 	if tenant.Table() != table || v.Directory() != directory {
 		t.Errorf("same table %v, same directory %v, want both true", tenant.Table() == table, v.Directory() == directory)
 	}

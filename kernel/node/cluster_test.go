@@ -52,7 +52,7 @@ func testConfig(t *testing.T, id, dir string) Config {
 	return Config{
 		DataDir: dir, NodeID: id, Logger: log, Discards: kernel.NewDiscards(log),
 		OnFailure:     func(error) {},
-		OnLead:        func(uint32, *store.Group, uint64) {},
+		OnLead:        func(uint32, *store.Replica, uint64) {},
 		OnYield:       func(context.Context, uint32) func() { return func() {} },
 		OnKV:          func(uint32, uint64, []store.KV) {},
 		OnDeadLetters: func(uint32, *store.DeadLetterBatch) { t.Error("unexpected dead letters") },

@@ -55,7 +55,7 @@ type Config struct {
 	// new term may follow without a 0 in between. Calls for one group are sequential and must
 	// return quickly. The store serves once its WaitReady returns. Close does not report the
 	// end of a term.
-	OnLead func(group uint32, store *store.Group, term uint64)
+	OnLead func(group uint32, store *store.Replica, term uint64)
 	// OnYield is called before a planned transfer of a data group's leadership, and must
 	// return when ctx ends. resume is called when the transfer has succeeded or failed.
 	OnYield func(ctx context.Context, group uint32) (resume func())

@@ -21,8 +21,8 @@ import (
 // resources holds the node's resources in the order they are opened.
 type resources struct {
 	lock    io.Closer
-	rejoin  *datadir.Rejoin // set while rejoining after corruption
-	Cluster *cluster.Node   // nil without a cluster listener
+	rejoin  *datadir.Rejoin  // set while rejoining after corruption
+	Cluster *cluster.Manager // nil without a cluster listener
 	WAL     *wal.WAL
 	kv      *kv.Store
 	ownKV   bool

@@ -32,7 +32,7 @@ func (n *Node) Alone() bool {
 }
 
 // Joined returns a channel that is closed once the node has joined all its Raft groups; see
-// cluster.Node.JoinComplete.
+// cluster.Manager.JoinComplete.
 func (n *Node) Joined() <-chan struct{} {
 	if n.Cluster != nil {
 		return n.Cluster.JoinComplete()
@@ -165,15 +165,15 @@ func (n *Node) followClock(raftID string, ms int64) {
 }
 
 // attach registers this node's replicas with the cluster.
-func (n *Node) attach(groups []cluster.Group) {
+func (n *Node) attach(groups []cluster.Replica) {
 	n.background.Go(n.catchUp)
 	n.background.Go(n.watchAlarms)
 	if n.Cluster == nil {
 		return
 	}
-	first := cluster.Group{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), FullyReplicated: n.Catalog.Raft().MayVote, Barrier: n.catalogBarrier}
+	first := cluster.Replica{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), FullyReplicated: n.Catalog.Raft().MayVote, Barrier: n.catalogBarrier}
 	n.Cluster.Attach(cluster.Replicas{
-		Catalog: n.Catalog, Groups: append([]cluster.Group{first}, groups...), WAL: n.WAL, Open: n.openReplica, Drop: n.dropReplica,
+		Catalog: n.Catalog, Groups: append([]cluster.Replica{first}, groups...), WAL: n.WAL, Open: n.openReplica, Drop: n.dropReplica,
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 // Replica is this node's replica of a data group.
 type Replica struct {
 	ID    uint32
-	Store *store.Group
+	Store *store.Replica
 }
 
 // Replicas returns the open replicas, sorted by ID. The caller must not modify the slice. A
@@ -33,7 +33,7 @@ func (n *Node) Replicas() []Replica {
 }
 
 // Replica returns this node's replica of a data group, if it has one.
-func (n *Node) Replica(id uint32) (*store.Group, bool) {
+func (n *Node) Replica(id uint32) (*store.Replica, bool) {
 	for _, r := range n.Replicas() {
 		if r.ID == id {
 			return r.Store, true
@@ -44,7 +44,7 @@ func (n *Node) Replica(id uint32) (*store.Group, bool) {
 
 // openStored opens the replicas in the data directory. The only member of a cluster also
 // starts the groups that it has no data for, because no other node can have any.
-func (n *Node) openStored() (groups []cluster.Group, err error) {
+func (n *Node) openStored() (groups []cluster.Replica, err error) {
 	ids, err := datadir.StoredGroups(n.fs, n.cfg.DataDir, n.WAL)
 	if err != nil {
 		return nil, err
@@ -67,11 +67,11 @@ func (n *Node) openStored() (groups []cluster.Group, err error) {
 }
 
 // openReplica implements cluster.Replicas.Open.
-func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
+func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) {
 	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
 		return nil, err
 	}
-	var replica *store.Group
+	var replica *store.Replica
 	opened := make(chan struct{})
 	defer close(opened)
 	cfg := n.storeConfig(id, bootstrap)
@@ -103,7 +103,7 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Group, error) {
 }
 
 // setReplica adds a replica, or removes it if store is nil.
-func (n *Node) setReplica(id uint32, store *store.Group) {
+func (n *Node) setReplica(id uint32, store *store.Replica) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	list := slices.DeleteFunc(slices.Clone(n.Replicas()), func(r Replica) bool { return r.ID == id })
@@ -123,8 +123,8 @@ func (n *Node) dropReplica(id uint32, term, index uint64) error {
 }
 
 // clusterGroup describes a replica to the cluster.
-func (n *Node) clusterGroup(r Replica) *cluster.Group {
-	return &cluster.Group{
+func (n *Node) clusterGroup(r Replica) *cluster.Replica {
+	return &cluster.Replica{
 		ID: r.ID, Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
 		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
 		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },

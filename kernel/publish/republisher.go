@@ -43,8 +43,8 @@ type republisher struct {
 	s      *Service
 	t      *metacache.Tenant
 	leader *leader.Leader
-	group  *catalog.Group  // as of the start
-	ctx    context.Context // ends with the route or the term
+	group  *catalog.ShareGroup // as of the start
+	ctx    context.Context     // ends with the route or the term
 	cancel context.CancelFunc
 	routed atomic.Uint64
 
@@ -85,7 +85,7 @@ type compiledRoute struct {
 	template *routing.Template
 }
 
-func newRepublisher(ctx context.Context, cancel context.CancelFunc, s *Service, t *metacache.Tenant, l *leader.Leader, g *catalog.Group) *republisher {
+func newRepublisher(ctx context.Context, cancel context.CancelFunc, s *Service, t *metacache.Tenant, l *leader.Leader, g *catalog.ShareGroup) *republisher {
 	return &republisher{s: s, t: t, leader: l, group: g, ctx: ctx, cancel: cancel, arrived: make(chan struct{}, 1), stored: make(chan struct{}, 1)}
 }
 

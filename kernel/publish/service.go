@@ -98,11 +98,11 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 			if op.Topic.Kind == kernel.Delay {
 				signal(s.wake)
 			}
-		case catalog.PutGroup:
+		case catalog.PutShareGroup:
 			if op.Group.Route != nil {
 				signal(s.wake)
 			}
-		case catalog.DropGroup:
+		case catalog.DropShareGroup:
 			signal(s.wake)
 		case catalog.DropExchange:
 			s.traffic.Delete(exchangeKey{op.Tenant, op.Name})

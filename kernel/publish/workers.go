@@ -72,7 +72,7 @@ func (s *Service) updateWorkers() {
 				s.start(key, w, newDelayer(ctx, s, t, w.leader, topic).run)
 			}
 		}
-		t.Routes().Each(func(g *catalog.Group) {
+		t.Routes().Each(func(g *catalog.ShareGroup) {
 			topic, ok := table.TopicByID(g.Topic)
 			if !ok {
 				return

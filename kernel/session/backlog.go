@@ -22,7 +22,7 @@ const (
 // messages. Sessions share one stored copy, so a backlog is the part of the topic after the
 // session's position. A periodic sweep keeps this work off the publish path.
 func (m *manager) limitBacklogs() {
-	topics := make(map[kernel.TopicID][]store.GroupInfo)
+	topics := make(map[kernel.TopicID][]store.ShareGroupInfo)
 	for _, g := range m.store.Groups() {
 		if !g.Spec.Address.IsSession() {
 			continue
@@ -56,7 +56,7 @@ func (m *manager) limitBacklogs() {
 
 // limitBacklog applies the limits to the backlogs on one topic, and returns the write that
 // updates its time marks, if they change.
-func (m *manager) limitBacklog(id kernel.TopicID, groups []store.GroupInfo, stored []*sessionpb.Marks_Mark) ([]store.KV, error) {
+func (m *manager) limitBacklog(id kernel.TopicID, groups []store.ShareGroupInfo, stored []*sessionpb.Marks_Mark) ([]store.KV, error) {
 	now, age := m.cfg.Now().UnixMilli(), m.cfg.Limits.BacklogAge.Milliseconds()
 	cuts, err := m.store.SizeOffsets(id, m.cfg.Limits.BacklogBytes)
 	if cuts == nil {
@@ -69,7 +69,7 @@ func (m *manager) limitBacklog(id kernel.TopicID, groups []store.GroupInfo, stor
 		}
 	}
 	if len(cuts) > 0 {
-		err = errors.Join(err, forEach(groups, func(_ int, g store.GroupInfo) error { return m.trim(g, cuts) }))
+		err = errors.Join(err, forEach(groups, func(_ int, g store.ShareGroupInfo) error { return m.trim(g, cuts) }))
 	}
 	if n := len(marks); n > 0 && now-marks[n-1].At < age/backlogMarks && n == len(stored) {
 		return nil, err
@@ -108,7 +108,7 @@ func (r *record) logExpiredBacklog() {
 }
 
 // trim drops a session's messages below the given offsets.
-func (m *manager) trim(g store.GroupInfo, cuts map[store.PartitionID]int64) error {
+func (m *manager) trim(g store.ShareGroupInfo, cuts map[store.PartitionID]int64) error {
 	n, err := m.store.PurgeBelow(m.ctx, g.ID, cuts)
 	if kernel.CodeOf(err) == kernel.CodeNotFound {
 		return nil // the session was just deleted

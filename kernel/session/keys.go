@@ -50,7 +50,7 @@ func (n name) subscriptionKey(filter []byte) []byte {
 }
 
 // address returns the share group that a grouped subscription reads.
-func (n name) address(sub *sessionpb.Subscription) kernel.GroupAddress {
+func (n name) address(sub *sessionpb.Subscription) kernel.ShareGroupAddress {
 	filter := string(sub.Filter)
 	addr := kernel.SessionAddress(n.tenant, n.clientID, 0, filter)
 	if kernel.IsShare(filter) {

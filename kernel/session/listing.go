@@ -25,7 +25,7 @@ type SubscriptionStatus struct {
 	kernel.Subscription
 	// Group is the share group that stores its messages. It is nil if they are delivered from
 	// memory.
-	Group *kernel.GroupAddress
+	Group *kernel.ShareGroupAddress
 }
 
 // Refs lists a tenant's sessions by client ID. The caller filters by permission.

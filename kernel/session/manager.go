@@ -32,7 +32,7 @@ type manager struct {
 	*Service
 	ctx    context.Context // ends with the term
 	leader *leader.Leader
-	store  *store.Group
+	store  *store.Replica
 	ready  chan struct{} // closed once the store shows the writes of earlier terms
 	rescan chan struct{} // capacity 1
 	epochs atomic.Uint64

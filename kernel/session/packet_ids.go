@@ -17,7 +17,7 @@ import (
 // packetIDServer implements sessionpb.PacketIDsServer at a data group's leader.
 type packetIDServer struct {
 	sessionpb.UnsafePacketIDsServer
-	store *store.Group
+	store *store.Replica
 }
 
 func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDRequest) (*sessionpb.GroupState, error) {

@@ -146,7 +146,7 @@ func (h *Session) restore(res *sessionpb.AttachResponse) {
 		return
 	}
 	h.resumed = &Resumed{State: res.ResumeState}
-	filters := make(map[kernel.GroupAddress]string)
+	filters := make(map[kernel.ShareGroupAddress]string)
 	for _, stored := range res.Subscriptions {
 		sub := &subscription{Subscription: stored.Kernel(), grouped: stored.Grouped, addr: h.address(stored)}
 		h.put(sub)

@@ -54,7 +54,7 @@ type Consumer interface {
 // subscription is one subscription of an attached session, with its message source.
 type subscription struct {
 	kernel.Subscription
-	addr    kernel.GroupAddress
+	addr    kernel.ShareGroupAddress
 	grouped bool // it reads the share group addr, not from memory
 
 	to       kernel.Receiver // nil without a source

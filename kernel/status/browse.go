@@ -20,7 +20,7 @@ type Browser struct {
 // Browse opens the topic that addr names. The user needs the permissions to consume from the
 // topic. addr.Group is used only by Settled and need not exist. Errors: CodeNotFound,
 // CodeAccessRefused, CodeLocked (another connection's exclusive queue).
-func (s *Service) Browse(c *topology.Client, addr kernel.GroupAddress) (*Browser, error) {
+func (s *Service) Browse(c *topology.Client, addr kernel.ShareGroupAddress) (*Browser, error) {
 	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ type Consumer struct {
 
 // memberKey identifies a consumer both at its connection and at the leader.
 type memberKey struct {
-	group      kernel.GroupAddress
+	group      kernel.ShareGroupAddress
 	connection uint64
 	channel    int32
 	tag        string
@@ -80,8 +80,8 @@ type memberKey struct {
 // Consumers lists the push consumers of the selected connections, by connection and tag.
 func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Consumer, missing []string) {
 	conns, missing := s.Connections(ctx, &statuspb.ConnectionsRequest{Tenant: []byte(tenant), User: []byte(user), Consumers: true})
-	var groups []Group
-	seen := map[kernel.GroupAddress]bool{}
+	var groups []ShareGroup
+	seen := map[kernel.ShareGroupAddress]bool{}
 	for _, c := range conns {
 		slices.SortFunc(c.Consumers, func(x, y *statuspb.Consumer) int {
 			return cmp.Or(bytes.Compare(x.Tag, y.Tag), bytes.Compare(x.Address.Topic, y.Address.Topic))
@@ -113,7 +113,7 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 
 // ConsumersOf returns, for each group, the consumers among the Members of its Stats, by connection
 // and tag. It asks only their nodes.
-func (s *Service) ConsumersOf(ctx context.Context, groups []Group) [][]Consumer {
+func (s *Service) ConsumersOf(ctx context.Context, groups []ShareGroup) [][]Consumer {
 	var ids []uint64
 	for _, g := range groups {
 		for _, m := range g.Stats.GetMembers() {

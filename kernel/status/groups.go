@@ -12,10 +12,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Group is a share group in listings.
-type Group struct {
-	Address kernel.GroupAddress
-	Spec    *catalog.Group
+// ShareGroup is a share group in listings.
+type ShareGroup struct {
+	Address kernel.ShareGroupAddress
+	Spec    *catalog.ShareGroup
 	Topic   *kernel.Topic
 	// Name is a queue's name, or the share address of another group.
 	Name string
@@ -23,12 +23,12 @@ type Group struct {
 	Stats *statuspb.ShareGroup
 }
 
-func newGroup(spec *catalog.Group, topic *kernel.Topic) Group {
-	return Group{Address: spec.Address, Spec: spec, Topic: topic, Name: metacache.QueueName(spec.Address)}
+func newGroup(spec *catalog.ShareGroup, topic *kernel.Topic) ShareGroup {
+	return ShareGroup{Address: spec.Address, Spec: spec, Topic: topic, Name: metacache.QueueName(spec.Address)}
 }
 
 // Queue returns the group's declaration as a queue, or nil if it has none.
-func (g *Group) Queue() *kernel.Queue {
+func (g *ShareGroup) Queue() *kernel.Queue {
 	if g.Address.IsOwn() {
 		return g.Topic.Queue
 	}
@@ -36,12 +36,12 @@ func (g *Group) Queue() *kernel.Queue {
 }
 
 // Count returns one of the group's counts, or 0 without Stats.
-func (g *Group) Count(c statuspb.Counter) int64 { return g.Stats.GetMeasure().Count(c) }
+func (g *ShareGroup) Count(c statuspb.Counter) int64 { return g.Stats.GetMeasure().Count(c) }
 
 // Groups lists the share groups that want accepts, by tenant, topic and group.
-func (s *Service) Groups(want func(kernel.GroupAddress) bool) []Group {
+func (s *Service) Groups(want func(kernel.ShareGroupAddress) bool) []ShareGroup {
 	list := s.groups(want)
-	slices.SortFunc(list, func(x, y Group) int {
+	slices.SortFunc(list, func(x, y ShareGroup) int {
 		a, b := &x.Address, &y.Address
 		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Group, b.Group))
 	})
@@ -50,21 +50,21 @@ func (s *Service) Groups(want func(kernel.GroupAddress) bool) []Group {
 
 // Queues lists the share groups of some tenants by tenant and name, except those of sessions and
 // routes.
-func (s *Service) Queues(tenants ...string) []Group {
+func (s *Service) Queues(tenants ...string) []ShareGroup {
 	want := map[string]bool{}
 	for _, t := range tenants {
 		want[t] = true
 	}
-	list := s.groups(func(a kernel.GroupAddress) bool { return want[a.Tenant] && !a.IsPrivate() })
-	slices.SortFunc(list, func(x, y Group) int {
+	list := s.groups(func(a kernel.ShareGroupAddress) bool { return want[a.Tenant] && !a.IsPrivate() })
+	slices.SortFunc(list, func(x, y ShareGroup) int {
 		return cmp.Or(cmp.Compare(x.Address.Tenant, y.Address.Tenant), cmp.Compare(x.Name, y.Name))
 	})
 	return list
 }
 
-func (s *Service) groups(want func(kernel.GroupAddress) bool) (list []Group) {
+func (s *Service) groups(want func(kernel.ShareGroupAddress) bool) (list []ShareGroup) {
 	state := s.cfg.View.State()
-	state.Groups(func(g *catalog.Group) {
+	state.Groups(func(g *catalog.ShareGroup) {
 		if !want(g.Address) || kernel.IsReply(g.Address.Topic) {
 			return
 		}
@@ -76,22 +76,22 @@ func (s *Service) groups(want func(kernel.GroupAddress) bool) (list []Group) {
 }
 
 // Group returns the share group at an address.
-func (s *Service) Group(addr kernel.GroupAddress) (Group, bool) {
+func (s *Service) Group(addr kernel.ShareGroupAddress) (ShareGroup, bool) {
 	topic, g := metacache.Lookup(s.cfg.View.State(), addr)
 	if g == nil || kernel.IsReply(addr.Topic) {
-		return Group{}, false
+		return ShareGroup{}, false
 	}
 	return newGroup(g, topic), true
 }
 
 // Queue returns the share group of a queue name or share address.
-func (s *Service) Queue(tenant, name string) (Group, bool) {
+func (s *Service) Queue(tenant, name string) (ShareGroup, bool) {
 	if !kernel.IsShare(name) {
 		return s.Group(kernel.QueueAddress(tenant, name))
 	}
 	addr, _, err := kernel.ParseShare(tenant, name)
 	if err != nil {
-		return Group{}, false
+		return ShareGroup{}, false
 	}
 	addr, _ = metacache.ExistingGroup(s.cfg.View.State(), addr, nil)
 	return s.Group(addr)
@@ -99,14 +99,14 @@ func (s *Service) Queue(tenant, name string) (Group, bool) {
 
 // GroupsOfTopic lists the share groups that read the topics of a name, of any kind. Those of MQTT
 // sessions come last.
-func (s *Service) GroupsOfTopic(tenant, name string) []Group {
-	var shared, sessions []Group
+func (s *Service) GroupsOfTopic(tenant, name string) []ShareGroup {
+	var shared, sessions []ShareGroup
 	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
 		topic, ok := s.Topic(tenant, kind, name)
 		if !ok {
 			continue
 		}
-		s.cfg.View.State().GroupsOf(topic.ID, func(g *catalog.Group) {
+		s.cfg.View.State().GroupsOf(topic.ID, func(g *catalog.ShareGroup) {
 			if g.Address.IsSession() {
 				sessions = append(sessions, newGroup(g, topic.Topic))
 			} else {
@@ -114,7 +114,7 @@ func (s *Service) GroupsOfTopic(tenant, name string) []Group {
 			}
 		})
 	}
-	byName := func(x, y Group) int {
+	byName := func(x, y ShareGroup) int {
 		return cmp.Or(cmp.Compare(x.Address.Kind, y.Address.Kind), cmp.Compare(x.Address.Group, y.Address.Group))
 	}
 	slices.SortFunc(shared, byName)
@@ -123,8 +123,8 @@ func (s *Service) GroupsOfTopic(tenant, name string) []Group {
 }
 
 // MeasureGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
-func (s *Service) MeasureGroups(ctx context.Context, groups []Group, detail *statuspb.Detail) {
-	askLeaders(groups, func(g *Group) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*Group) bool {
+func (s *Service) MeasureGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
+	askLeaders(groups, func(g *ShareGroup) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*ShareGroup) bool {
 		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(groups))}
 		for i, g := range groups {
 			req.Groups[i], g.Stats = &datagrouppb.ShareGroup{Topic: g.Topic.ID[:], Group: []byte(g.Address.Group)}, nil

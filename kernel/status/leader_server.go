@@ -19,7 +19,7 @@ type leaderServer struct {
 	s *Service
 	l *leader.Leader
 
-	queues  series[store.GroupID]
+	queues  series[store.ShareGroupID]
 	topics  series[kernel.TopicID]
 	sampled atomic.Pointer[statuspb.GroupTotals] // nil before the first sample
 }
@@ -34,7 +34,7 @@ func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsR
 		if !ok {
 			continue
 		}
-		addr := kernel.GroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
+		addr := kernel.ShareGroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
 		if g, ok := v.l.Store().GroupByName(topic.ID, addr.Group); ok {
 			v.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
 		}
@@ -50,7 +50,7 @@ func (v *leaderServer) checkTerm() error {
 	return nil
 }
 
-func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.GroupID, addr kernel.GroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
+func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
 	store := v.l.Store()
 	current, consumers := v.counts(id, addr, topic)
 	if addr.IsPrivate() { // there may be very many, and no listing shows their rates
@@ -94,7 +94,7 @@ func newProgress(progress []store.Progress) (list []*datagrouppb.Progress) {
 }
 
 // counts returns the counters of a share group, including those of its replay consumers.
-func (v *leaderServer) counts(id store.GroupID, addr kernel.GroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
+func (v *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
 	store := v.l.Store()
 	ready, held, consumers, delivered, settled := store.Stats(id)
 	readers, replayed, replaySettled := v.l.ReplayStats(id)
@@ -149,7 +149,7 @@ func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) 
 }
 
 // totals sums the share groups. It calls each, unless it is nil, for those that are not private.
-func (v *leaderServer) totals(each func(store.GroupInfo)) *statuspb.GroupTotals {
+func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTotals {
 	loc, store := v.l.Location(), v.l.Store()
 	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
 	for _, g := range store.Groups() {
@@ -173,7 +173,7 @@ func (v *leaderServer) totals(each func(store.GroupInfo)) *statuspb.GroupTotals 
 
 func (v *leaderServer) sample(now time.Time) {
 	state, replica := v.s.cfg.View.State(), v.l.Store()
-	v.sampled.Store(v.totals(func(g store.GroupInfo) {
+	v.sampled.Store(v.totals(func(g store.ShareGroupInfo) {
 		if topic, ok := state.TopicByID(g.Spec.Topic); ok {
 			current, _ := v.counts(g.ID, g.Spec.Address, topic)
 			v.queues.record(g.ID, now, current)

@@ -48,7 +48,7 @@ var (
 	descRedelivered = desc("messages_redelivered_total", "Deliveries that were marked as redelivered.")
 	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "group")
 	descEntries     = desc("log_entries_total", "Log entries applied.", "group")
-	descBuried      = desc("dead_letters_total", "Dead letters accepted by a queue.")
+	descDeadLetters = desc("dead_letters_total", "Dead letters accepted by a queue.")
 	descKept        = desc("dead_letters_kept_total", "Dead-letter attempts that must be retried because a target was missing or refused them.")
 	descDenied      = desc("dead_letters_denied_total", "Dead letters kept because the permissions of their queue's declarer leave them without a target.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "group")
@@ -72,10 +72,10 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It computes the metrics at scrape time, off the message
 // path, and calls no other node.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
-	buried, kept := s.cfg.Publish.DeadLetters()
+	deadLetters, kept := s.cfg.Publish.DeadLetters()
 	logins := s.cfg.Users.LoginStats()
 	for d, v := range map[*prometheus.Desc]uint64{
-		descRedelivered: s.redelivered(), descBuried: buried, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
+		descRedelivered: s.redelivered(), descDeadLetters: deadLetters, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
 		descLoginsFailed: logins.Failed.Load(), descLoginsDelayed: logins.Delayed.Load(), descLoginsRefused: logins.Refused.Load(),
 		descLoginsBans: logins.Bans.Load(), descDenied: s.cfg.Publish.DeniedDeadLetters(),
 	} {
@@ -120,8 +120,8 @@ func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 }
 
 // stores returns this node's replicas and its in-memory store by their group label.
-func (s *Service) stores() map[string]*store.Group {
-	stores := map[string]*store.Group{}
+func (s *Service) stores() map[string]*store.Replica {
+	stores := map[string]*store.Replica{}
 	for _, r := range s.cfg.Node.Replicas() {
 		stores[strconv.Itoa(int(r.ID))] = r.Store
 	}
@@ -138,7 +138,7 @@ func (s *Service) stores() map[string]*store.Group {
 func (s *Service) redelivered() uint64 {
 	s.redeliveries.Lock()
 	defer s.redeliveries.Unlock()
-	current := map[*store.Group]uint64{}
+	current := map[*store.Replica]uint64{}
 	for _, store := range s.stores() {
 		current[store] = store.Metrics().Redelivered.Load()
 		s.redeliveries.total += current[store] - s.redeliveries.last[store]

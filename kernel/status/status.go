@@ -75,7 +75,7 @@ type Service struct {
 	redeliveries struct {
 		sync.Mutex
 		total uint64
-		last  map[*store.Group]uint64
+		last  map[*store.Replica]uint64
 	}
 
 	stop    context.CancelFunc

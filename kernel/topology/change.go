@@ -73,7 +73,7 @@ func (ch *change) key(kind, name string) string {
 }
 
 // lockShareGroup locks one share group.
-func (ch *change) lockShareGroup(addr kernel.GroupAddress) {
+func (ch *change) lockShareGroup(addr kernel.ShareGroupAddress) {
 	ch.rlock(lockTopic, addr.Topic)
 	ch.lock(lockGroup, addr.Topic+"\x00"+addr.Group)
 }
@@ -145,16 +145,16 @@ func (s *Service) syncTopic(ctx context.Context, t *kernel.Topic) {
 
 // shareGroup is a share group with its topic, as of a catalog revision.
 type shareGroup struct {
-	*catalog.Group
+	*catalog.ShareGroup
 	topic    *kernel.Topic
 	revision uint64
 }
 
 // findGroup returns the share group at an address. Its topic is set even if the group is missing.
-func findGroup(s *catalog.State, addr kernel.GroupAddress) (g shareGroup, ok bool) {
-	g.topic, g.Group = metacache.Lookup(s, addr)
+func findGroup(s *catalog.State, addr kernel.ShareGroupAddress) (g shareGroup, ok bool) {
+	g.topic, g.ShareGroup = metacache.Lookup(s, addr)
 	g.revision = s.Revision()
-	return g, g.Group != nil
+	return g, g.ShareGroup != nil
 }
 
 // ref names the group in a request to its leader.

@@ -16,7 +16,7 @@ import (
 type Consumer struct {
 	datagroup.Member
 	client   *Client
-	address  kernel.GroupAddress
+	address  kernel.ShareGroupAddress
 	options  kernel.ConsumerOptions
 	kind     kernel.QueueType
 	location kernel.Location
@@ -27,7 +27,7 @@ type Consumer struct {
 // Join adds a consumer to a share group that the user may read. With opt.Create, a missing group
 // is created and lasts while it has consumers or subscriptions. Deliveries begin with the first
 // Credit. Errors: CodeNotFound, CodeAccessRefused, CodeLocked.
-func (c *Client) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (m *Consumer, err error) {
+func (c *Client) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (m *Consumer, err error) {
 	if err := c.AllowGroup(addr); err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (c *Client) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.Co
 // JoinSession is Join for an attachment of an MQTT session, with opt.Session set. It neither
 // checks permissions nor creates the group; see Service.Subscribe. Errors: CodeNotFound,
 // CodeAccessRefused (exclusive use), CodeLocked, CodeFenced.
-func (c *Client) JoinSession(_ context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (m *Consumer, err error) {
+func (c *Client) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (m *Consumer, err error) {
 	opt.Create = false
 	err = c.call(func(ctx context.Context) error {
 		g, err := c.prepareJoin(ctx, addr, opt)
@@ -60,13 +60,13 @@ func (c *Client) JoinSession(_ context.Context, addr kernel.GroupAddress, opt ke
 }
 
 // subscriptionGroup returns a group as a subscription creates it.
-func subscriptionGroup(addr kernel.GroupAddress, fromStart bool) catalog.Group {
-	return catalog.Group{Address: addr, Owner: true, Auto: !addr.IsSession(), FromStart: fromStart || addr.IsOwn()}
+func subscriptionGroup(addr kernel.ShareGroupAddress, fromStart bool) catalog.ShareGroup {
+	return catalog.ShareGroup{Address: addr, Owner: true, Auto: !addr.IsSession(), FromStart: fromStart || addr.IsOwn()}
 }
 
 // prepareJoin returns the group to join. It commits a change only to create the group or to keep
 // a provisional topic.
-func (c *Client) prepareJoin(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions) (shareGroup, error) {
+func (c *Client) prepareJoin(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions) (shareGroup, error) {
 	g, err := c.group(addr.Topic, addr)
 	if err := checkShareable(g.topic); err != nil {
 		return g, err
@@ -100,7 +100,7 @@ func (c *Client) prepareJoin(ctx context.Context, addr kernel.GroupAddress, opt 
 }
 
 func (c *Client) join(ctx context.Context, at datagroup.Group, g shareGroup, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (*Consumer, error) {
-	m := &Consumer{client: c, address: g.Address, options: opt, kind: metacache.QueueType(g.topic, g.Group), location: g.topic.Location}
+	m := &Consumer{client: c, address: g.Address, options: opt, kind: metacache.QueueType(g.topic, g.ShareGroup), location: g.topic.Location}
 	m.SetPrefetch(opt.Prefetch)
 	if to != nil {
 		m.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
@@ -137,7 +137,7 @@ func (m *Consumer) Location() kernel.Location { return m.location }
 func (m *Consumer) Volatile() bool { return m.location.Process != 0 }
 
 // Address returns the address of the consumer's share group.
-func (m *Consumer) Address() kernel.GroupAddress { return m.address }
+func (m *Consumer) Address() kernel.ShareGroupAddress { return m.address }
 
 // Options returns the options with which the consumer joined, and its current prefetch.
 func (m *Consumer) Options() kernel.ConsumerOptions {

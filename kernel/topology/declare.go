@@ -83,7 +83,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 }
 
 // declare makes one attempt at DeclareQueue.
-func (c *Client) declare(ctx context.Context, name string, addr kernel.GroupAddress, q *QueueSpec) (QueueInfo, error) {
+func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec) (QueueInfo, error) {
 	var existed bool
 	err := c.s.update(ctx, c.tenant, func(ch *change) error {
 		addr = c.resolveQueue(ch.state, addr)
@@ -112,7 +112,7 @@ func generateName() string {
 }
 
 // parseDeclaredShare validates the declaration of a share address.
-func (c *Client) parseDeclaredShare(q *QueueSpec) (kernel.GroupAddress, error) {
+func (c *Client) parseDeclaredShare(q *QueueSpec) (kernel.ShareGroupAddress, error) {
 	addr, create, err := kernel.ParseShare(c.tenant.Name(), q.Name)
 	if err != nil {
 		return addr, err
@@ -169,12 +169,12 @@ func (c *Client) redeclareOwn(ch *change, t *kernel.Topic, q *QueueSpec) error {
 }
 
 // redeclareShare checks a declaration against an additional share group that is a queue already.
-func (c *Client) redeclareShare(ch *change, g catalog.Group, q *QueueSpec) error {
+func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) error {
 	if err := c.sameQueue(q, g.Queue); err != nil {
 		return err
 	}
 	if g.Queue = c.succeed(g.Queue); g.Queue != nil {
-		ch.add(catalog.PutGroup{Group: g})
+		ch.add(catalog.PutShareGroup{Group: g})
 	}
 	return nil
 }
@@ -228,14 +228,14 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 
 // claimGroup declares an existing group as a queue. q is nil for a queue's own group, whose
 // declaration is in the topic.
-func (ch *change) claimGroup(g catalog.Group, kind kernel.QueueType, q *kernel.Queue) {
+func (ch *change) claimGroup(g catalog.ShareGroup, kind kernel.QueueType, q *kernel.Queue) {
 	g.Queue, g.Owner = q, kind != kernel.Stream
 	g.AcquiredLimit = 0 // the declaration replaces Kafka's delivery limit
-	ch.add(catalog.PutGroup{Group: g})
+	ch.add(catalog.PutShareGroup{Group: g})
 }
 
 // declareShare declares an additional share group of a topic as a queue.
-func (c *Client) declareShare(ch *change, addr kernel.GroupAddress, q *QueueSpec) error {
+func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *QueueSpec) error {
 	if err := c.Allow(kernel.Configure, KindQueue, q.Name); err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (c *Client) declareShare(ch *change, addr kernel.GroupAddress, q *QueueSpec
 		}
 	}
 	if !ok {
-		spec := catalog.Group{Address: addr, Owner: q.Type != kernel.Stream, Queue: c.queue(q), Start: q.Start}
+		spec := catalog.ShareGroup{Address: addr, Owner: q.Type != kernel.Stream, Queue: c.queue(q), Start: q.Start}
 		return ch.createReader(spec, kernel.RetainDay, c.Isolates(addr.Topic))
 	}
 	if err := c.checkOwner(g.topic); err != nil {
@@ -258,12 +258,12 @@ func (c *Client) declareShare(ch *change, addr kernel.GroupAddress, q *QueueSpec
 	}
 	switch {
 	case g.Queue != nil:
-		return c.redeclareShare(ch, *g.Group, q)
+		return c.redeclareShare(ch, *g.ShareGroup, q)
 	case q.Start.Kind != 0:
 		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
 			"invalid arg 'x-start-offset' for queue '%s' in vhost '%s': a subscription has made the group already", q.Name, addr.Tenant)
 	}
-	ch.claimGroup(*g.Group, q.Type, c.queue(q))
+	ch.claimGroup(*g.ShareGroup, q.Type, c.queue(q))
 	return nil
 }
 

@@ -45,7 +45,7 @@ type Deletion struct {
 }
 
 // PreviewDeletion returns what DeleteQueue would now delete with the share group at addr.
-func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.GroupAddress) Deletion {
+func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAddress) Deletion {
 	state := s.view.State()
 	g, ok := findGroup(state, addr)
 	if !ok || !g.topic.Auto && !g.isOwnQueue() || s.keptForKafka(ctx, g.topic) {
@@ -56,7 +56,9 @@ func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.GroupAddress)
 }
 
 // isOwnQueue reports whether g is a topic's own group, unless a Kafka share consumer created it.
-func (g shareGroup) isOwnQueue() bool { return g.Address.IsOwn() && !metacache.CreatedByKafka(g.Group) }
+func (g shareGroup) isOwnQueue() bool {
+	return g.Address.IsOwn() && !metacache.CreatedByKafka(g.ShareGroup)
+}
 
 // dropQueue deletes a share group that may be a queue. The bindings stay only with a permanent
 // topic, whose Kafka consumers depend on them.
@@ -76,7 +78,7 @@ func (ch *change) dropQueue(g shareGroup) {
 	next.QueueDeleted = true
 	next.ExpiresAt = time.Time{}
 	next.Retention = ch.retentionWithoutQueue(g, next.Log)
-	ops := []catalog.Op{catalog.PutTopic{Topic: next}, catalog.DropGroup{Topic: g.Topic, Group: g.Address.Group}}
+	ops := []catalog.Op{catalog.PutTopic{Topic: next}, catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group}}
 	if !next.Log {
 		ch.state.BindingsTo(next.Tenant, next.Name, false, func(b *catalog.Binding) { ops = append(ops, catalog.DropBinding{Binding: *b}) })
 	}
@@ -95,7 +97,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 	// The retention of a queue covers only settled records. Kafka readers do not hold records
 	// back, so they would lose their backlog with the queue's.
 	kafkaReads := log
-	ch.state.GroupsOf(t.ID, func(other *catalog.Group) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
+	ch.state.GroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
 	if kafkaReads && durable(t) && (r.Evictable || r.Delete) {
 		return policy.LongerRetention(r, kernel.RetainWeek)
 	}
@@ -104,7 +106,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 
 // dropGroup deletes a share group, and an automatic topic that has no other reader.
 func (ch *change) dropGroup(g shareGroup) {
-	ch.add(catalog.DropGroup{Topic: g.Topic, Group: g.Address.Group})
+	ch.add(catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group})
 	ch.dropIfUnread(g.Topic)
 }
 
@@ -137,7 +139,7 @@ func (s *Service) closeGroup(ctx context.Context, g shareGroup, ifUnused, ifEmpt
 // flushDeadLetters waits for the pending dead letters of a share group that is about to be
 // deleted. A group that is closed already has none.
 func (s *Service) flushDeadLetters(ctx context.Context, g shareGroup) error {
-	if l := s.view.Limits(g.topic, g.Group); l == nil || !l.DeadLetter {
+	if l := s.view.Limits(g.topic, g.ShareGroup); l == nil || !l.DeadLetter {
 		return nil
 	}
 	if _, err := s.closeGroup(ctx, g, false, false); err != errClosed {
@@ -147,7 +149,7 @@ func (s *Service) flushDeadLetters(ctx context.Context, g shareGroup) error {
 }
 
 // deleteIdle deletes a share group that its leader has closed.
-func (s *Service) deleteIdle(ctx context.Context, addr kernel.GroupAddress, created uint64, why leader.Reason) error {
+func (s *Service) deleteIdle(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why leader.Reason) error {
 	tenant, ok := s.view.Tenant(addr.Tenant)
 	if !ok {
 		return nil
@@ -177,5 +179,5 @@ func (s *Service) deleteIdle(ctx context.Context, addr kernel.GroupAddress, crea
 
 // unsubscribed reports whether g was created by a subscription and has no holder left.
 func (g shareGroup) unsubscribed(s *catalog.State) bool {
-	return g.Auto && metacache.Declaration(g.topic, g.Group) == nil && s.Holders(g.Topic, g.Address.Group) == 0
+	return g.Auto && metacache.Declaration(g.topic, g.ShareGroup) == nil && s.Holders(g.Topic, g.Address.Group) == 0
 }

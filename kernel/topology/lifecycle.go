@@ -45,12 +45,12 @@ func keptAsLog(t *kernel.Topic) kernel.Topic {
 
 // ownGroup returns a queue's own group. That of a stream does not hold back deletion, because
 // retention alone decides what a stream keeps.
-func ownGroup(tenant, name string, kind kernel.QueueType) catalog.Group {
-	return catalog.Group{Address: kernel.QueueAddress(tenant, name), Owner: kind != kernel.Stream, FromStart: true}
+func ownGroup(tenant, name string, kind kernel.QueueType) catalog.ShareGroup {
+	return catalog.ShareGroup{Address: kernel.QueueAddress(tenant, name), Owner: kind != kernel.Stream, FromStart: true}
 }
 
 // createTopic adds a topic with its groups. It sets the topic's ID, tenant and location.
-func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.Group) error {
+func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) error {
 	ch.lock(lockTopic, t.Name)
 	t.ID, t.Tenant = newTopicID(), ch.tenant.Name()
 	if err := ch.checkTopicLimits(t); err != nil {
@@ -66,7 +66,7 @@ func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.Group) error {
 	ops := []catalog.Op{catalog.PutTopic{Topic: *t}}
 	for _, g := range groups {
 		g.Topic = t.ID
-		ops = append(ops, catalog.PutGroup{Group: g})
+		ops = append(ops, catalog.PutShareGroup{Group: g})
 	}
 	ch.add(ops...)
 	return nil
@@ -110,7 +110,7 @@ func (ch *change) checkDisk(t *kernel.Topic) error {
 }
 
 // createGroup adds a share group to an existing topic, which makes a provisional topic permanent.
-func (ch *change) createGroup(t *kernel.Topic, g catalog.Group) error {
+func (ch *change) createGroup(t *kernel.Topic, g catalog.ShareGroup) error {
 	if err := cmp.Or(checkShareable(t), ch.checkDisk(t)); err != nil {
 		return err
 	}
@@ -119,13 +119,13 @@ func (ch *change) createGroup(t *kernel.Topic, g catalog.Group) error {
 	if g.Address.IsOwn() && t.QueueDeleted {
 		g.FromStart = false // the earlier records went with the deleted queue
 	}
-	ch.add(catalog.PutGroup{Group: g})
+	ch.add(catalog.PutShareGroup{Group: g})
 	return nil
 }
 
 // createReader adds a share group, and its topic if that is missing. Such a topic is deleted with
 // its last group. isolated is kernel.Topic.Isolated for a new plain topic.
-func (ch *change) createReader(g catalog.Group, keep kernel.Retention, isolated bool) error {
+func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, isolated bool) error {
 	addr := g.Address
 	if t, ok := ch.state.Topic(addr.Tenant, addr.Kind, addr.Topic); ok {
 		if !t.Visible() {
@@ -142,7 +142,7 @@ func (ch *change) createReader(g catalog.Group, keep kernel.Retention, isolated 
 }
 
 // checkTopicName validates the name of the topic that a share group is about to create.
-func checkTopicName(addr kernel.GroupAddress) error {
+func checkTopicName(addr kernel.ShareGroupAddress) error {
 	if addr.Kind != kernel.Plain {
 		return kernel.CheckFilter(addr.Topic)
 	}

@@ -239,9 +239,9 @@ func (c *Client) AllowReply(queue string) error {
 
 // AllowGroup checks that the user may read a share group: by the name it has as
 // a queue, and the topic under it.
-func (c *Client) AllowGroup(addr kernel.GroupAddress) error { return c.denied(c.checkGroup(addr)) }
+func (c *Client) AllowGroup(addr kernel.ShareGroupAddress) error { return c.denied(c.checkGroup(addr)) }
 
-func (c *Client) checkGroup(addr kernel.GroupAddress) error {
+func (c *Client) checkGroup(addr kernel.ShareGroupAddress) error {
 	if err := c.check(kernel.Read, KindQueue, metacache.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
 		return err
 	}
@@ -249,7 +249,7 @@ func (c *Client) checkGroup(addr kernel.GroupAddress) error {
 }
 
 // allowRewind checks that the user may move a share group, which affects all of its consumers.
-func (c *Client) allowRewind(addr kernel.GroupAddress) error {
+func (c *Client) allowRewind(addr kernel.ShareGroupAddress) error {
 	return c.Allow(kernel.Configure, KindQueue, metacache.QueueName(addr))
 }
 
@@ -286,7 +286,7 @@ func (c *Client) checkFilter(filter string) error {
 
 // AllowSubscription checks that the user may have an MQTT subscription that reads the given
 // session group or shared group.
-func (c *Client) AllowSubscription(addr kernel.GroupAddress) error {
+func (c *Client) AllowSubscription(addr kernel.ShareGroupAddress) error {
 	if addr.IsSession() {
 		return c.AllowTopic(addr.Kind, addr.Topic)
 	}

@@ -22,7 +22,7 @@ type QueueInfo struct {
 }
 
 // Address resolves a queue name or share address to a group address.
-func (c *Client) Address(name string) (kernel.GroupAddress, error) {
+func (c *Client) Address(name string) (kernel.ShareGroupAddress, error) {
 	if !kernel.IsShare(name) {
 		return kernel.QueueAddress(c.tenant.Name(), name), nil
 	}
@@ -35,7 +35,7 @@ func (c *Client) Address(name string) (kernel.GroupAddress, error) {
 
 // TopicOf returns the topic of an address, without checking permissions. Errors: CodeNotFound,
 // CodeLocked.
-func (c *Client) TopicOf(addr kernel.GroupAddress) (*routing.Topic, error) {
+func (c *Client) TopicOf(addr kernel.ShareGroupAddress) (*routing.Topic, error) {
 	t, ok := c.tenant.Table().Topic(addr.Kind, addr.Topic)
 	if !ok {
 		return nil, NoQueue(addr.Tenant, addr.Topic)
@@ -44,7 +44,7 @@ func (c *Client) TopicOf(addr kernel.GroupAddress) (*routing.Topic, error) {
 }
 
 // group returns the share group that a client named. Errors: CodeNotFound, CodeLocked.
-func (c *Client) group(name string, addr kernel.GroupAddress) (shareGroup, error) {
+func (c *Client) group(name string, addr kernel.ShareGroupAddress) (shareGroup, error) {
 	g, ok := findGroup(c.s.view.State(), addr)
 	if g.topic == nil || c.tenant.Dropped() {
 		return g, NoQueue(addr.Tenant, addr.Topic)
@@ -72,7 +72,7 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 }
 
 // queueInfo returns the state of a queue for a declare, which restarts x-expires.
-func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.GroupAddress) (QueueInfo, error) {
+func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGroupAddress) (QueueInfo, error) {
 	g, err := c.group(name, addr)
 	if err != nil {
 		return QueueInfo{}, err
@@ -81,7 +81,7 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.GroupAd
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	return QueueInfo{Name: name, Type: metacache.QueueType(g.topic, g.Group), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
+	return QueueInfo{Name: name, Type: metacache.QueueType(g.topic, g.ShareGroup), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
 }
 
 // DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
@@ -157,7 +157,7 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 // readable until retention deletes them.
 func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
 	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
-		if metacache.QueueType(g.topic, g.Group) == kernel.Stream {
+		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
 		}
 		progress, err := c.s.ops(g).Progress(ctx, g.ref())

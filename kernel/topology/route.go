@@ -106,11 +106,11 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 			return err
 		}
 		if created = !exists; created {
-			return ch.createGroup(t, catalog.Group{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
+			return ch.createGroup(t, catalog.ShareGroup{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
 		}
 		next := *old
 		next.Route = &r
-		ch.add(catalog.PutGroup{Group: next})
+		ch.add(catalog.PutShareGroup{Group: next})
 		return nil
 	})
 	if err != nil {

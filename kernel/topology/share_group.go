@@ -41,7 +41,7 @@ func (c *Client) checkShareGroupID(name string) error {
 	if err := kernel.CheckName(KindGroup, name); err != nil {
 		return err
 	}
-	if (kernel.GroupAddress{Group: name}).IsPrivate() {
+	if (kernel.ShareGroupAddress{Group: name}).IsPrivate() {
 		return kernel.Errorf(kernel.CodeInvalidName, KindGroup, name, "group name '%s' is reserved", name)
 	}
 	return c.check(kernel.Read, KindGroup, name)
@@ -49,13 +49,13 @@ func (c *Client) checkShareGroupID(name string) error {
 
 // shareGroupAddress authorizes a group on a topic and returns its address. If an MQTT shared
 // subscription created the group first, it reads the kernel.Linked topic of the same name.
-func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.TopicID) (kernel.GroupAddress, error) {
+func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
 	addr, err := c.checkShareGroup(s, name, id)
 	return addr, c.denied(err)
 }
 
 // movableShareGroup is shareGroupAddress for an operation that changes the group's position.
-func (c *Client) movableShareGroup(s *catalog.State, name string, id kernel.TopicID) (kernel.GroupAddress, error) {
+func (c *Client) movableShareGroup(s *catalog.State, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
 	addr, err := c.shareGroupAddress(s, name, id)
 	if err != nil {
 		return addr, err
@@ -64,7 +64,7 @@ func (c *Client) movableShareGroup(s *catalog.State, name string, id kernel.Topi
 }
 
 // checkShareGroup is shareGroupAddress for listings: it reports no denial.
-func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicID) (addr kernel.GroupAddress, err error) {
+func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicID) (addr kernel.ShareGroupAddress, err error) {
 	if err := c.checkShareGroupID(name); err != nil {
 		return addr, err
 	}
@@ -72,7 +72,7 @@ func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicI
 	if !ok || t.Tenant != c.tenant.Name() || t.Kind != kernel.Plain || !durable(t) {
 		return addr, NoTopic(id.String())
 	}
-	addr, _ = metacache.ExistingGroup(s, kernel.GroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.GroupAddress) bool {
+	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.ShareGroupAddress) bool {
 		return a.Kind != kernel.Filter && c.MayReadTopic(a.Kind, a.Topic)
 	})
 	return addr, cmp.Or(c.checkGroup(addr), c.checkOwner(t), checkShareable(t))
@@ -87,7 +87,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		return shareGroup{}, err
 	}
 	stale := func(g shareGroup) bool {
-		return metacache.CreatedByKafka(g.Group) && g.AcquiredLimit != spec.MaxDeliveries
+		return metacache.CreatedByKafka(g.ShareGroup) && g.AcquiredLimit != spec.MaxDeliveries
 	}
 	if g, ok := findGroup(state, addr); ok && !stale(g) && (!keep || g.topic.ExpiresAt.IsZero()) {
 		return g, nil
@@ -105,11 +105,11 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		case !ok && ch.state.GroupCount(spec.Topic) >= maxKafkaShareGroups:
 			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)", addr.Topic, maxKafkaShareGroups)
 		case !ok:
-			return ch.createGroup(g.topic, catalog.Group{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Creator: c.declarer()})
+			return ch.createGroup(g.topic, catalog.ShareGroup{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Creator: c.declarer()})
 		case stale(g):
-			next := *g.Group
+			next := *g.ShareGroup
 			next.AcquiredLimit = spec.MaxDeliveries
-			ch.add(catalog.PutGroup{Group: next})
+			ch.add(catalog.PutShareGroup{Group: next})
 		}
 		return nil
 	})
@@ -202,7 +202,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 		if !ok || t.Kind == kernel.Filter {
 			return
 		}
-		state.GroupsOf(t.ID, func(g *catalog.Group) {
+		state.GroupsOf(t.ID, func(g *catalog.ShareGroup) {
 			if name != "" && g.Address.Group != name {
 				return
 			}
@@ -285,7 +285,7 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 		inUse := func(n *datagrouppb.Counts) error {
 			return kernel.Errorf(kernel.CodePrecondition, KindGroup, name, "share group '%s' has %d consumers", addr, n.GetConsumers())
 		}
-		if !metacache.CreatedByKafka(g.Group) || g.Topic != id {
+		if !metacache.CreatedByKafka(g.ShareGroup) || g.Topic != id {
 			if counts, _ := c.s.count(ctx, g, false); counts.GetConsumers() > 0 {
 				return inUse(counts)
 			}

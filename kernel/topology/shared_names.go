@@ -73,7 +73,7 @@ func (c *Client) succeed(q *kernel.Queue) *kernel.Queue {
 
 // DeadLetterSender returns the current permissions with which a share group's dead letters are
 // routed.
-func (s *Service) DeadLetterSender(addr kernel.GroupAddress) Sender {
+func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress) Sender {
 	dir := s.view.Directory()
 	g, ok := findGroup(s.view.State(), addr)
 	if !ok {
@@ -82,7 +82,7 @@ func (s *Service) DeadLetterSender(addr kernel.GroupAddress) Sender {
 	user := g.Creator
 	if g.Route != nil {
 		user = g.Route.User
-	} else if q := metacache.Declaration(g.topic, g.Group); q != nil {
+	} else if q := metacache.Declaration(g.topic, g.ShareGroup); q != nil {
 		user = q.Declarer
 	}
 	if user == "" && g.Route == nil {
@@ -114,8 +114,8 @@ func (c *Client) SubscriptionKind(name string) kernel.TopicKind {
 // resolveQueue returns the group that a share address means as a queue name: an
 // existing one that the user may read, else a new one on the queue or Kafka topic
 // of that name, else on the MQTT topic.
-func (c *Client) resolveQueue(s *catalog.State, addr kernel.GroupAddress) kernel.GroupAddress {
-	addr, found := metacache.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool { return c.MayReadTopic(a.Kind, a.Topic) })
+func (c *Client) resolveQueue(s *catalog.State, addr kernel.ShareGroupAddress) kernel.ShareGroupAddress {
+	addr, found := metacache.ExistingGroup(s, addr, func(a kernel.ShareGroupAddress) bool { return c.MayReadTopic(a.Kind, a.Topic) })
 	if found || metacache.HasFixedKind(addr) {
 		return addr
 	}
@@ -128,7 +128,7 @@ func (c *Client) resolveQueue(s *catalog.State, addr kernel.GroupAddress) kernel
 
 // ResolveSubscription sets the kind of topic that a new MQTT subscription reads through a
 // session group or shared group.
-func (c *Client) ResolveSubscription(addr kernel.GroupAddress) kernel.GroupAddress {
+func (c *Client) ResolveSubscription(addr kernel.ShareGroupAddress) kernel.ShareGroupAddress {
 	if metacache.HasFixedKind(addr) {
 		return addr
 	}
@@ -137,7 +137,7 @@ func (c *Client) ResolveSubscription(addr kernel.GroupAddress) kernel.GroupAddre
 		return addr
 	}
 	s := c.s.view.State()
-	addr, _ = metacache.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool {
+	addr, _ = metacache.ExistingGroup(s, addr, func(a kernel.ShareGroupAddress) bool {
 		topic, _ := s.Topic(a.Tenant, a.Kind, a.Topic)
 		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic)
 	})

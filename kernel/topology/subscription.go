@@ -12,7 +12,7 @@ import (
 // SubscriptionGroup is the share group that an MQTT subscription reads: a private group of the
 // session, or a shared group of which the session is a holder.
 type SubscriptionGroup struct {
-	Address kernel.GroupAddress
+	Address kernel.ShareGroupAddress
 	// Create allows creating the group and its topic.
 	Create bool
 	// Isolated is Client.Isolates of the topic's name. It matters only for a new plain topic.

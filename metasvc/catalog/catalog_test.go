@@ -48,16 +48,16 @@ func TestTopics(t *testing.T) {
 	// A filter with the same name is a separate topic.
 	filter := queueTopic(3, "q")
 	filter.Topic.Kind = kernel.Filter
-	s = apply(t, s, filter, PutGroup{Group{Address: kernel.QueueAddress("/", "q"), Topic: kernel.TopicID{1}}},
-		PutGroup{Group{Address: kernel.GroupAddress{Tenant: "/", Group: "other", Topic: "q"}, Topic: kernel.TopicID{1}}},
+	s = apply(t, s, filter, PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "q"), Topic: kernel.TopicID{1}}},
+		PutShareGroup{ShareGroup{Address: kernel.ShareGroupAddress{Tenant: "/", Group: "other", Topic: "q"}, Topic: kernel.TopicID{1}}},
 		PutBinding{binding(kernel.ExchangeTopic, "q", "a.#")})
-	_, _, err = s.Apply([]Op{PutGroup{Group{Topic: kernel.TopicID{9}}}})
+	_, _, err = s.Apply([]Op{PutShareGroup{ShareGroup{Topic: kernel.TopicID{9}}}})
 	wantCode(t, err, kernel.CodeNotFound)
 	before := s
 	s = apply(t, s, DropTopic{kernel.TopicID{1}}, DropTopic{kernel.TopicID{1}})
 	n := 0
 	s.Topics(func(*kernel.Topic) { n++ })
-	s.Groups(func(*Group) { n += 10 })
+	s.Groups(func(*ShareGroup) { n += 10 })
 	s.Bindings(func(*Binding) { n += 100 })
 	if n != 1 {
 		t.Errorf("after DropTopic: topics + 10*groups + 100*bindings = %d, want 1", n)
@@ -141,13 +141,13 @@ func TestEndProcess(t *testing.T) {
 	outer := binding("outer", "inner", "")
 	outer.ToExchange = true
 	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, own, queueTopic(2, "durable"), auto("inner"), auto("outer"),
-		PutGroup{Group{Address: kernel.QueueAddress("/", "own"), Topic: id}}, PutHolder{id, "own", "h"},
+		PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "own"), Topic: id}}, PutHolder{id, "own", "h"},
 		PutBinding{binding("inner", "own", "")}, PutBinding{outer})
 
 	s, res, err := s.Apply([]Op{RegisterProcess{"a"}})
 	want := []Op{
 		DropBinding{binding("inner", "own", "")}, DropBinding{outer}, DropExchange{"/", "outer"}, DropExchange{"/", "inner"},
-		DropHolder{id, "own", "h"}, DropGroup{id, "own"}, DropTopic{id}, EndProcess{1}, RegisterProcess{"a"},
+		DropHolder{id, "own", "h"}, DropShareGroup{id, "own"}, DropTopic{id}, EndProcess{1}, RegisterProcess{"a"},
 	}
 	if err != nil || res.Process != 3 || !reflect.DeepEqual(res.Changes, want) {
 		t.Fatalf("second registration = process %d, changes %+v, %v; want 3 and %+v", res.Process, res.Changes, err, want)
@@ -170,7 +170,7 @@ func TestCreationRevisions(t *testing.T) {
 	id := kernel.TopicID{1}
 	put := []Op{
 		PutTenant{kernel.Tenant{Name: "/"}}, PutUser{kernel.User{Name: "u"}}, queueTopic(1, "q"),
-		PutGroup{Group{Address: kernel.QueueAddress("/", "q"), Topic: id}},
+		PutShareGroup{ShareGroup{Address: kernel.QueueAddress("/", "q"), Topic: id}},
 	}
 	check := func(s *State, want uint64) {
 		t.Helper()
@@ -193,16 +193,16 @@ func TestCommandOfAnotherTermIsRefused(t *testing.T) {
 // BenchmarkSubscribe adds and drops one share group among 200,000.
 func BenchmarkSubscribe(b *testing.B) {
 	id := kernel.TopicID{1}
-	group := func(i int) Group {
-		return Group{Address: kernel.SessionAddress("/", strconv.Itoa(i), kernel.Plain, "q"), Topic: id}
+	group := func(i int) ShareGroup {
+		return ShareGroup{Address: kernel.SessionAddress("/", strconv.Itoa(i), kernel.Plain, "q"), Topic: id}
 	}
 	s, _, _ := (&State{}).Apply([]Op{queueTopic(1, "q")})
 	for i := range 200_000 {
-		s, _, _ = s.Apply([]Op{PutGroup{group(i)}})
+		s, _, _ = s.Apply([]Op{PutShareGroup{group(i)}})
 	}
 	g := group(-1)
 	for b.Loop() {
-		s, _, _ = s.Apply([]Op{PutGroup{g}, DropGroup{id, g.Address.Group}})
+		s, _, _ = s.Apply([]Op{PutShareGroup{g}, DropShareGroup{id, g.Address.Group}})
 	}
 }
 
@@ -250,9 +250,9 @@ func ops(t *rapid.T) []Op {
 		case 4:
 			return DropTopic{id(n)}
 		case 5:
-			return PutGroup{Group{Address: kernel.GroupAddress{Tenant: "/", Kind: kernel.Filter, Group: name.Draw(t, "group"), Topic: n}, Topic: id(n), Owner: true, AcquiredLimit: 20, Start: kernel.Position{Kind: kernel.PositionKind(rapid.IntRange(1, 5).Draw(t, "start")), Value: rapid.Int64Range(0, 1<<40).Draw(t, "place")}, Queue: queue()}}
+			return PutShareGroup{ShareGroup{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: name.Draw(t, "group"), Topic: n}, Topic: id(n), Owner: true, AcquiredLimit: 20, Start: kernel.Position{Kind: kernel.PositionKind(rapid.IntRange(1, 5).Draw(t, "start")), Value: rapid.Int64Range(0, 1<<40).Draw(t, "place")}, Queue: queue()}}
 		case 6:
-			return DropGroup{id(n), "a"}
+			return DropShareGroup{id(n), "a"}
 		case 7:
 			return PutBinding{bd}
 		case 8:
@@ -354,7 +354,7 @@ func TestVersions(t *testing.T) {
 
 func FuzzDecodeCommand(f *testing.F) {
 	seeds := []Op{
-		queueTopic(1, "q"), DropTopic{}, PutGroup{Group{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
+		queueTopic(1, "q"), DropTopic{}, PutShareGroup{ShareGroup{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
 		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RegisterProcess{"a"}, PutValue{"k", []byte{1}},
 	}
 	for i := range seeds {

@@ -23,9 +23,9 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_PutTopic{PutTopic: encodeTopic(&op.Topic)}
 	case DropTopic:
 		m.Op = &pb.Op_DropTopic{DropTopic: op.ID[:]}
-	case PutGroup:
+	case PutShareGroup:
 		m.Op = &pb.Op_PutGroup{PutGroup: encodeGroup(&op.Group)}
-	case DropGroup:
+	case DropShareGroup:
 		m.Op = &pb.Op_DropGroup{DropGroup: &pb.Holder{Topic: op.Topic[:], Group: []byte(op.Group)}}
 	case PutBinding:
 		m.Op = &pb.Op_PutBinding{PutBinding: encodeBinding(&op.Binding)}
@@ -99,9 +99,9 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_DropTopic:
 		return DropTopic{kernelpb.TopicID(m.DropTopic)}
 	case *pb.Op_PutGroup:
-		return PutGroup{decodeGroup(m.PutGroup)}
+		return PutShareGroup{decodeGroup(m.PutGroup)}
 	case *pb.Op_DropGroup:
-		return DropGroup{kernelpb.TopicID(m.DropGroup.Topic), string(m.DropGroup.Group)}
+		return DropShareGroup{kernelpb.TopicID(m.DropGroup.Topic), string(m.DropGroup.Group)}
 	case *pb.Op_PutBinding:
 		return PutBinding{decodeBinding(m.PutBinding)}
 	case *pb.Op_DropBinding:
@@ -254,7 +254,7 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 	}
 }
 
-func encodeGroup(v *Group) *pb.Group {
+func encodeGroup(v *ShareGroup) *pb.Group {
 	m := &pb.Group{
 		Topic: v.Topic[:], Owner: v.Owner, FromStart: v.FromStart, Auto: v.Auto, AcquiredLimit: int64(v.AcquiredLimit),
 		Queue: encodeQueue(v.Queue), Creator: []byte(v.Creator),
@@ -269,8 +269,8 @@ func encodeGroup(v *Group) *pb.Group {
 	return m
 }
 
-func decodeGroup(m *pb.Group) Group {
-	v := Group{
+func decodeGroup(m *pb.Group) ShareGroup {
+	v := ShareGroup{
 		Topic: kernelpb.TopicID(m.Topic), Owner: m.Owner, FromStart: m.FromStart, Auto: m.Auto,
 		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue), Creator: string(m.Creator),
 		Address: m.Address.Kernel(), Start: m.Start.Kernel(),

@@ -56,12 +56,12 @@ type PutTopic struct{ Topic kernel.Topic }
 // DropTopic removes a topic with its groups and bindings. A missing topic is not an error.
 type DropTopic struct{ ID kernel.TopicID }
 
-// PutGroup creates a share group or replaces the one with the same address. It fails with
+// PutShareGroup creates a share group or replaces the one with the same address. It fails with
 // CodeNotFound if the topic is missing.
-type PutGroup struct{ Group Group }
+type PutShareGroup struct{ Group ShareGroup }
 
-// DropGroup removes a share group and its holders. A missing group is not an error.
-type DropGroup struct {
+// DropShareGroup removes a share group and its holders. A missing group is not an error.
+type DropShareGroup struct {
 	Topic kernel.TopicID
 	Group string
 }
@@ -200,12 +200,12 @@ func (s *State) dropTopic(id kernel.TopicID, res *Result) {
 	if t.Kind == kernel.Plain {
 		s.BindingsTo(t.Tenant, t.Name, false, func(b *Binding) { s.dropBinding(b, res) })
 	}
-	s.GroupsOf(id, func(g *Group) { _ = DropGroup{id, g.Address.Group}.apply(s, res) })
+	s.GroupsOf(id, func(g *ShareGroup) { _ = DropShareGroup{id, g.Address.Group}.apply(s, res) })
 	s.unindex(t)
 	_ = remove(&s.topics, string(id[:]), DropTopic{id}, res)
 }
 
-func (op PutGroup) apply(s *State, res *Result) error {
+func (op PutShareGroup) apply(s *State, res *Result) error {
 	g := op.Group
 	if _, ok := s.TopicByID(g.Topic); !ok {
 		return kernel.Errorf(kernel.CodeNotFound, "topic", g.Address.Topic, "not found")
@@ -215,11 +215,11 @@ func (op PutGroup) apply(s *State, res *Result) error {
 		g.Created = old.Created
 	}
 	s.putGroup(&g)
-	return res.changed(PutGroup{g})
+	return res.changed(PutShareGroup{g})
 }
 
 // putGroup stores a group whose topic exists.
-func (s *State) putGroup(g *Group) {
+func (s *State) putGroup(g *ShareGroup) {
 	before := s.groups.Len()
 	s.groups = s.groups.Put(groupKey(g.Topic, g.Address.Group), g)
 	s.countGroups(g.Topic, s.groups.Len()-before)
@@ -231,7 +231,7 @@ func (s *State) countGroups(topic kernel.TopicID, delta int) {
 	}
 }
 
-func (op DropGroup) apply(s *State, res *Result) error {
+func (op DropShareGroup) apply(s *State, res *Result) error {
 	key := groupKey(op.Topic, op.Group)
 	if !s.groups.Has(key) {
 		return nil

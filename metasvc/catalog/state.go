@@ -14,9 +14,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/codec"
 )
 
-// Group is one share group.
-type Group struct {
-	Address   kernel.GroupAddress
+// ShareGroup is one share group.
+type ShareGroup struct {
+	Address   kernel.ShareGroupAddress
 	Topic     kernel.TopicID
 	Owner     bool // unsettled records are not deleted
 	FromStart bool // started at the first record instead of the end
@@ -35,7 +35,7 @@ type Group struct {
 	// publish created, until the group is declared as a queue.
 	Creator string
 	// Created is the revision that created the group. It distinguishes a recreated group from
-	// its predecessor. PutGroup sets it.
+	// its predecessor. PutShareGroup sets it.
 	Created uint64
 }
 
@@ -61,7 +61,7 @@ type State struct {
 	topics    pmap.Map[*topicEntry]   // by id
 	located   pmap.Map[*kernel.Topic] // by location, id
 	names     pmap.Map[*kernel.Topic] // by tenant, kind, name
-	groups    pmap.Map[*Group]        // by topic id, group name
+	groups    pmap.Map[*ShareGroup]   // by topic id, group name
 	bindings  pmap.Map[*Binding]      // by tenant, target, exchange, ...
 	sources   pmap.Map[*Binding]      // by tenant, exchange, target, ...
 
@@ -125,11 +125,13 @@ func (s *State) TopicsAt(l kernel.Location, fn func(*kernel.Topic)) {
 func (s *State) TopicsOf(tenant string, fn func(*kernel.Topic)) { each(s.names, join(tenant, ""), fn) }
 
 // GroupsOf calls fn for the share groups of a topic, by name.
-func (s *State) GroupsOf(topic kernel.TopicID, fn func(*Group)) { each(s.groups, string(topic[:]), fn) }
+func (s *State) GroupsOf(topic kernel.TopicID, fn func(*ShareGroup)) {
+	each(s.groups, string(topic[:]), fn)
+}
 
 // AnyGroup reports whether match accepts a share group of a topic. It stops at the first.
-func (s *State) AnyGroup(topic kernel.TopicID, match func(*Group) bool) (found bool) {
-	s.groups.Walk(string(topic[:]), func(_ string, g *Group) bool {
+func (s *State) AnyGroup(topic kernel.TopicID, match func(*ShareGroup) bool) (found bool) {
+	s.groups.Walk(string(topic[:]), func(_ string, g *ShareGroup) bool {
 		found = match(g)
 		return !found
 	})
@@ -187,7 +189,7 @@ func (s *State) Values(prefix string, fn func(key string, value []byte)) {
 }
 
 // Group returns a share group of a topic.
-func (s *State) Group(topic kernel.TopicID, group string) (*Group, bool) {
+func (s *State) Group(topic kernel.TopicID, group string) (*ShareGroup, bool) {
 	return s.groups.Get(groupKey(topic, group))
 }
 
@@ -198,7 +200,7 @@ func (s *State) Exchanges(fn func(*kernel.Exchange)) { s.exchanges.Each(fn) }
 func (s *State) Topics(fn func(*kernel.Topic)) { s.topics.Each(func(e *topicEntry) { fn(e.Topic) }) }
 
 // Groups calls fn for every share group, by topic UUID and name.
-func (s *State) Groups(fn func(*Group)) { s.groups.Each(fn) }
+func (s *State) Groups(fn func(*ShareGroup)) { s.groups.Each(fn) }
 
 // Bindings calls fn for every binding, by tenant and target.
 func (s *State) Bindings(fn func(*Binding)) { s.bindings.Each(fn) }

@@ -1492,17 +1492,17 @@ func (x *Queue) GetDeclarer() []byte {
 }
 
 type Group struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Address       *kernelpb.GroupAddress `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Owner         bool                   `protobuf:"varint,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	FromStart     bool                   `protobuf:"varint,4,opt,name=from_start,json=fromStart,proto3" json:"from_start,omitempty"`
-	Start         *kernelpb.Position     `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`
-	Auto          bool                   `protobuf:"varint,6,opt,name=auto,proto3" json:"auto,omitempty"`
-	AcquiredLimit int64                  `protobuf:"varint,7,opt,name=acquired_limit,json=acquiredLimit,proto3" json:"acquired_limit,omitempty"`
-	Queue         *Queue                 `protobuf:"bytes,8,opt,name=queue,proto3" json:"queue,omitempty"`
-	Route         *Route                 `protobuf:"bytes,9,opt,name=route,proto3" json:"route,omitempty"`
-	Creator       []byte                 `protobuf:"bytes,10,opt,name=creator,proto3" json:"creator,omitempty"`
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Topic         []byte                      `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Address       *kernelpb.ShareGroupAddress `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Owner         bool                        `protobuf:"varint,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	FromStart     bool                        `protobuf:"varint,4,opt,name=from_start,json=fromStart,proto3" json:"from_start,omitempty"`
+	Start         *kernelpb.Position          `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`
+	Auto          bool                        `protobuf:"varint,6,opt,name=auto,proto3" json:"auto,omitempty"`
+	AcquiredLimit int64                       `protobuf:"varint,7,opt,name=acquired_limit,json=acquiredLimit,proto3" json:"acquired_limit,omitempty"`
+	Queue         *Queue                      `protobuf:"bytes,8,opt,name=queue,proto3" json:"queue,omitempty"`
+	Route         *Route                      `protobuf:"bytes,9,opt,name=route,proto3" json:"route,omitempty"`
+	Creator       []byte                      `protobuf:"bytes,10,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1544,7 +1544,7 @@ func (x *Group) GetTopic() []byte {
 	return nil
 }
 
-func (x *Group) GetAddress() *kernelpb.GroupAddress {
+func (x *Group) GetAddress() *kernelpb.ShareGroupAddress {
 	if x != nil {
 		return x.Address
 	}
@@ -2759,10 +2759,10 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\texclusive\x18\x04 \x01(\bR\texclusive\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\x04R\x05owner\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x1a\n" +
-	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xeb\x02\n" +
+	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xf0\x02\n" +
 	"\x05Group\x12\x14\n" +
-	"\x05topic\x18\x01 \x01(\fR\x05topic\x126\n" +
-	"\aaddress\x18\x02 \x01(\v2\x1c.trivium.kernel.GroupAddressR\aaddress\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x12;\n" +
+	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\bR\x05owner\x12\x1d\n" +
 	"\n" +
 	"from_start\x18\x04 \x01(\bR\tfromStart\x12.\n" +
@@ -2876,34 +2876,34 @@ func file_metasvc_catalogpb_catalog_proto_rawDescGZIP() []byte {
 
 var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
-	(*Command)(nil),               // 0: trivium.catalog.Command
-	(*SnapshotHeader)(nil),        // 1: trivium.catalog.SnapshotHeader
-	(*Op)(nil),                    // 2: trivium.catalog.Op
-	(*Name)(nil),                  // 3: trivium.catalog.Name
-	(*Argument)(nil),              // 4: trivium.catalog.Argument
-	(*Exchange)(nil),              // 5: trivium.catalog.Exchange
-	(*Binding)(nil),               // 6: trivium.catalog.Binding
-	(*Topic)(nil),                 // 7: trivium.catalog.Topic
-	(*Retention)(nil),             // 8: trivium.catalog.Retention
-	(*Queue)(nil),                 // 9: trivium.catalog.Queue
-	(*Group)(nil),                 // 10: trivium.catalog.Group
-	(*Route)(nil),                 // 11: trivium.catalog.Route
-	(*Holder)(nil),                // 12: trivium.catalog.Holder
-	(*Value)(nil),                 // 13: trivium.catalog.Value
-	(*Quota)(nil),                 // 14: trivium.catalog.Quota
-	(*Tenant)(nil),                // 15: trivium.catalog.Tenant
-	(*User)(nil),                  // 16: trivium.catalog.User
-	(*ScramKey)(nil),              // 17: trivium.catalog.ScramKey
-	(*Permission)(nil),            // 18: trivium.catalog.Permission
-	(*Policy)(nil),                // 19: trivium.catalog.Policy
-	(*Node)(nil),                  // 20: trivium.catalog.Node
-	(*Listener)(nil),              // 21: trivium.catalog.Listener
-	(*RemovedNode)(nil),           // 22: trivium.catalog.RemovedNode
-	(*Process)(nil),               // 23: trivium.catalog.Process
-	(*DataGroup)(nil),             // 24: trivium.catalog.DataGroup
-	(*kernelpb.Empty)(nil),        // 25: trivium.kernel.Empty
-	(*kernelpb.GroupAddress)(nil), // 26: trivium.kernel.GroupAddress
-	(*kernelpb.Position)(nil),     // 27: trivium.kernel.Position
+	(*Command)(nil),                    // 0: trivium.catalog.Command
+	(*SnapshotHeader)(nil),             // 1: trivium.catalog.SnapshotHeader
+	(*Op)(nil),                         // 2: trivium.catalog.Op
+	(*Name)(nil),                       // 3: trivium.catalog.Name
+	(*Argument)(nil),                   // 4: trivium.catalog.Argument
+	(*Exchange)(nil),                   // 5: trivium.catalog.Exchange
+	(*Binding)(nil),                    // 6: trivium.catalog.Binding
+	(*Topic)(nil),                      // 7: trivium.catalog.Topic
+	(*Retention)(nil),                  // 8: trivium.catalog.Retention
+	(*Queue)(nil),                      // 9: trivium.catalog.Queue
+	(*Group)(nil),                      // 10: trivium.catalog.Group
+	(*Route)(nil),                      // 11: trivium.catalog.Route
+	(*Holder)(nil),                     // 12: trivium.catalog.Holder
+	(*Value)(nil),                      // 13: trivium.catalog.Value
+	(*Quota)(nil),                      // 14: trivium.catalog.Quota
+	(*Tenant)(nil),                     // 15: trivium.catalog.Tenant
+	(*User)(nil),                       // 16: trivium.catalog.User
+	(*ScramKey)(nil),                   // 17: trivium.catalog.ScramKey
+	(*Permission)(nil),                 // 18: trivium.catalog.Permission
+	(*Policy)(nil),                     // 19: trivium.catalog.Policy
+	(*Node)(nil),                       // 20: trivium.catalog.Node
+	(*Listener)(nil),                   // 21: trivium.catalog.Listener
+	(*RemovedNode)(nil),                // 22: trivium.catalog.RemovedNode
+	(*Process)(nil),                    // 23: trivium.catalog.Process
+	(*DataGroup)(nil),                  // 24: trivium.catalog.DataGroup
+	(*kernelpb.Empty)(nil),             // 25: trivium.kernel.Empty
+	(*kernelpb.ShareGroupAddress)(nil), // 26: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Position)(nil),          // 27: trivium.kernel.Position
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	2,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -2938,7 +2938,7 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	13, // 29: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
 	9,  // 30: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
 	4,  // 31: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	26, // 32: trivium.catalog.Group.address:type_name -> trivium.kernel.GroupAddress
+	26, // 32: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
 	27, // 33: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
 	9,  // 34: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
 	11, // 35: trivium.catalog.Group.route:type_name -> trivium.catalog.Route

@@ -18,22 +18,22 @@ import (
 // the node's replicas have moved and it has left every group. With force, it proceeds even if
 // no remaining reachable node has all data. It fails with CodePrecondition if the remaining
 // reachable voters of a group are not a quorum.
-func (n *Node) Remove(ctx context.Context, node string, force bool) error {
-	_, err := n.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_REMOVE, Node: []byte(node), Force: force})
+func (mgr *Manager) Remove(ctx context.Context, node string, force bool) error {
+	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_REMOVE, Node: []byte(node), Force: force})
 	return err
 }
 
 // Drain marks a node as ineligible for leadership, or clears the mark if undo is set. The
 // node keeps its replicas.
-func (n *Node) Drain(ctx context.Context, node string, undo bool) error {
-	_, err := n.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte(node), Undo: undo})
+func (mgr *Manager) Drain(ctx context.Context, node string, undo bool) error {
+	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte(node), Undo: undo})
 	return err
 }
 
 // Move transfers the leadership of the catalog (group 0) or a data group to one of its voters.
 // The node stays a data group's preferred leader until Rebalance.
-func (n *Node) Move(ctx context.Context, group uint32, node string) error {
-	r := n.replicas.Load()
+func (mgr *Manager) Move(ctx context.Context, group uint32, node string) error {
+	r := mgr.replicas.Load()
 	if r == nil {
 		return errStarting
 	}
@@ -41,36 +41,36 @@ func (n *Node) Move(ctx context.Context, group uint32, node string) error {
 		return kernel.Errorf(kernel.CodeNotFound, "group", fmt.Sprint(group), "no such group")
 	}
 	// Transfer first, so that a refused transfer leaves no pin.
-	_, err := n.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_MOVE, Group: group, Node: []byte(node)})
+	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_MOVE, Group: group, Node: []byte(node)})
 	if err != nil || group == metasvc.CatalogGroup {
 		return err
 	}
-	out, err := n.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_PIN, Target: group, Node: []byte(node)})
+	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_PIN, Target: group, Node: []byte(node)})
 	if err != nil {
 		return err
 	}
-	return n.awaitRevision(ctx, out.Index)
+	return mgr.awaitRevision(ctx, out.Index)
 }
 
 // Rebalance undoes all calls of Move and transfers each data group to its preferred leader,
 // unless that node cannot lead now.
-func (n *Node) Rebalance(ctx context.Context) error {
-	out, err := n.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_UNPIN})
+func (mgr *Manager) Rebalance(ctx context.Context) error {
+	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_UNPIN})
 	if err == nil {
-		err = n.awaitRevision(ctx, out.Index)
+		err = mgr.awaitRevision(ctx, out.Index)
 	}
 	if err != nil {
 		return err
 	}
 	asked := time.Now()
-	n.askAll(ctx, n.reachable(), askTime)
-	v := n.viewSince(asked)
+	mgr.askAll(ctx, mgr.reachable(), askTime)
+	v := mgr.viewSince(asked)
 	for _, d := range v.dataGroups() {
 		to := v.preferred(d.ID)
 		if !v.up(to) {
 			continue
 		}
-		_, err := n.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_MOVE, Group: d.ID, Node: []byte(v.name(to))})
+		_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_MOVE, Group: d.ID, Node: []byte(v.name(to))})
 		if err != nil && kernel.CodeOf(err) != kernel.CodePrecondition {
 			return err
 		}
@@ -79,10 +79,10 @@ func (n *Node) Rebalance(ctx context.Context) error {
 }
 
 // awaitRevision waits until the local catalog has applied a revision.
-func (n *Node) awaitRevision(ctx context.Context, revision uint64) error {
+func (mgr *Manager) awaitRevision(ctx context.Context, revision uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTime)
 	defer cancel()
-	if !n.await(ctx, func(s *catalog.State) bool { return s.Revision() >= revision }) {
+	if !mgr.await(ctx, func(s *catalog.State) bool { return s.Revision() >= revision }) {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the change was committed, but this node has not applied it yet")
 	}
 	return nil
@@ -102,8 +102,8 @@ func (v *view) pin(group uint32, node string) []catalog.DataGroup {
 }
 
 // unpin returns the data groups without pins and with balanced preferred leaders.
-func (n *Node) unpin(v *view) (list []catalog.DataGroup) {
-	p := n.newPlanner(v, time.Now())
+func (mgr *Manager) unpin(v *view) (list []catalog.DataGroup) {
+	p := mgr.newPlanner(v, time.Now())
 	for _, g := range p.groups {
 		g.Replicas, g.Pinned = slices.Clone(g.Replicas), false
 	}
@@ -118,27 +118,27 @@ func (n *Node) unpin(v *view) (list []catalog.DataGroup) {
 }
 
 // move transfers a group that this node leads.
-func (n *Node) move(ctx context.Context, g *Group, node string) error {
-	m, ok := n.replicas.Load().Catalog.State().Node(node)
+func (mgr *Manager) move(ctx context.Context, g *Replica, node string) error {
+	m, ok := mgr.replicas.Load().Catalog.State().Node(node)
 	switch {
 	case !ok:
 		return unknownNode(node)
-	case m.Raft == n.Self().Raft:
+	case m.Raft == mgr.Self().Raft:
 		return nil // already the leader
 	case m.Leaving:
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is being removed")
 	case m.Draining:
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is draining: undo the drain first")
-	case !slices.Contains(n.groupInfo(g).Voters, m.Raft):
+	case !slices.Contains(mgr.groupInfo(g).Voters, m.Raft):
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is not a voter in group %d", g.ID)
 	}
-	n.askAll(ctx, []peer{{Raft: m.Raft}}, askTime) // the cached status may be stale
-	switch v := n.view(); {
+	mgr.askAll(ctx, []peer{{Raft: m.Raft}}, askTime) // the cached status may be stale
+	switch v := mgr.view(); {
 	case !v.up(m.Raft):
 		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "node is unreachable")
 	case !v.caughtUp(m.Raft, g.ID, nil):
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is missing segments or has just started")
-	case healthOf(v.infos[m.Raft]) > n.diskHealth(): // the target would transfer leadership back
+	case healthOf(v.infos[m.Raft]) > mgr.diskHealth(): // the target would transfer leadership back
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node's disk is %v", healthOf(v.infos[m.Raft]))
 	}
 	if err := g.handOver(ctx, m.Raft); err != nil {
@@ -152,18 +152,18 @@ func unknownNode(name string) error {
 }
 
 // remove runs on the catalog leader.
-func (n *Node) remove(ctx context.Context, op *clusterpb.Operation) error {
-	r, node := n.replicas.Load(), string(op.Node)
+func (mgr *Manager) remove(ctx context.Context, op *clusterpb.Operation) error {
+	r, node := mgr.replicas.Load(), string(op.Node)
 	m, ok := r.Catalog.State().Node(node)
 	if !ok {
-		if op.Again && n.wasRemoved(node) {
+		if op.Again && mgr.wasRemoved(node) {
 			return nil
 		}
 		return unknownNode(node)
 	}
 	asked := time.Now()
-	n.heartbeatAll() // a node that has just failed or does not respond must not count toward the quorum
-	v := n.viewSince(asked)
+	mgr.heartbeatAll() // a node that has just failed or does not respond must not count toward the quorum
+	v := mgr.viewSince(asked)
 	errs := []error{v.checkRemovable(metasvc.CatalogGroup, m, op.Force)}
 	for _, d := range v.dataGroups() {
 		if d.Ready {
@@ -174,7 +174,7 @@ func (n *Node) remove(ctx context.Context, op *clusterpb.Operation) error {
 		return err
 	}
 	if m.Raft == v.self { // the error makes the caller retry at the next leader
-		if err := n.transferAway(ctx, v, r.group(metasvc.CatalogGroup)); err != nil {
+		if err := mgr.transferAway(ctx, v, r.group(metasvc.CatalogGroup)); err != nil {
 			return kernel.Errorf(kernel.CodeUnavailable, "node", node, "failed to transfer leadership before removal: %v", err)
 		}
 		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "leadership was transferred so that the new leader can remove this node: try again")
@@ -182,25 +182,25 @@ func (n *Node) remove(ctx context.Context, op *clusterpb.Operation) error {
 	if _, err := r.Catalog.Do(ctx, catalog.LeaveNode{ID: node}); err != nil {
 		return err
 	}
-	n.wakeReconciler()
-	if !n.await(ctx, func(s *catalog.State) bool { return s.Removed(m.Raft) }) {
+	mgr.wakeReconciler()
+	if !mgr.await(ctx, func(s *catalog.State) bool { return s.Removed(m.Raft) }) {
 		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "node is still in a Raft group; the removal continues in the background")
 	}
 	return nil
 }
 
 // heartbeatAll exchanges status with all other members and waits for the results.
-func (n *Node) heartbeatAll() {
+func (mgr *Manager) heartbeatAll() {
 	var work sync.WaitGroup
 	defer work.Wait()
-	for _, p := range n.others() {
-		work.Go(func() { n.heartbeat(p) })
+	for _, p := range mgr.others() {
+		work.Go(func() { mgr.heartbeat(p) })
 	}
 }
 
 // wasRemoved reports whether a node with that ID was removed.
-func (n *Node) wasRemoved(id string) (found bool) {
-	n.replicas.Load().Catalog.State().RemovedNodes(func(r *catalog.RemovedNode) { found = found || r.ID == id })
+func (mgr *Manager) wasRemoved(id string) (found bool) {
+	mgr.replicas.Load().Catalog.State().RemovedNodes(func(r *catalog.RemovedNode) { found = found || r.ID == id })
 	return found
 }
 

@@ -29,7 +29,7 @@ const (
 
 // brokerConns implements both ends of the connections between brokers.
 type brokerConns struct {
-	node    *Node
+	node    *Manager
 	links   *links
 	server  *rpcServer
 	handler atomic.Pointer[grpc.StreamHandler]
@@ -46,7 +46,7 @@ type brokerDial struct {
 	err  error
 }
 
-func newBrokerConns(n *Node) *brokerConns {
+func newBrokerConns(n *Manager) *brokerConns {
 	return &brokerConns{node: n, dials: map[string]*brokerDial{}, links: newLinks(n, transport.KindBroker, func(c net.Conn) (*grpc.ClientConn, error) {
 		return newClient(c, grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow), grpc.WithDisableRetry(),
 			grpc.WithReadBufferSize(brokerBuffer), grpc.WithWriteBufferSize(brokerBuffer),
@@ -56,17 +56,17 @@ func newBrokerConns(n *Node) *brokerConns {
 
 // ServeBroker sets the handler of all calls that arrive on other members' BrokerConn.
 // Their connections are refused until it is called.
-func (n *Node) ServeBroker(h grpc.StreamHandler) { n.brokers.handler.Store(&h) }
+func (mgr *Manager) ServeBroker(h grpc.StreamHandler) { mgr.brokers.handler.Store(&h) }
 
 // BrokerConn returns a shared connection to the member with the given Raft ID, dialing if
 // there is no working one. The connection does not reconnect, so the caller must ask again
 // for each call, and must not close it. ctx limits only the wait for the dial.
-func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnInterface, error) {
-	address, err := n.resolve(raftID)
+func (mgr *Manager) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnInterface, error) {
+	address, err := mgr.resolve(raftID)
 	if err != nil {
 		return nil, err
 	}
-	b := n.brokers
+	b := mgr.brokers
 	if k := b.links.known(raftID, address); k != nil {
 		if s := k.conn.GetState(); s == connectivity.Ready || s == connectivity.Connecting {
 			return k.conn, nil

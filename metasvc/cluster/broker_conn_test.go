@@ -21,7 +21,7 @@ func echo(_ any, s grpc.ServerStream) error {
 }
 
 // startNode opens a cluster member on a loopback address.
-func startNode(t *testing.T, id string, change func(*Config)) *Node {
+func startNode(t *testing.T, id string, change func(*Config)) *Manager {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

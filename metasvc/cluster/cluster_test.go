@@ -76,7 +76,7 @@ func (d *dir) copied() *dir {
 type member struct {
 	t         *testing.T
 	dir       *dir
-	node      *Node
+	node      *Manager
 	listener  *firewallListener
 	wal       *wal.WAL
 	catalog   *metasvc.Catalog
@@ -181,10 +181,10 @@ func (m *member) open() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	data := Group{ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}
-	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, data},
+	data := Replica{ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}
+	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Replica{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, data},
 		Drop: func(uint32, uint64, uint64) error { return nil }, // the replica stays open even while it is not assigned
-		Open: func(uint32, bool) (*Group, error) { return &data, nil }})
+		Open: func(uint32, bool) (*Replica, error) { return &data, nil }})
 }
 
 // stop shuts the node down. It is idempotent.

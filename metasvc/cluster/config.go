@@ -76,8 +76,8 @@ type Segment interface {
 	io.Closer
 }
 
-// Group is a Raft group of which this node has a replica.
-type Group struct {
+// Replica is a Raft group of which this node has a replica.
+type Replica struct {
 	ID   uint32
 	Raft *raftgroup.Group
 	// FullyReplicated reports whether the replica has every segment file it has applied
@@ -101,20 +101,20 @@ type Group struct {
 // Replicas are a node's Raft groups.
 type Replicas struct {
 	Catalog Catalog
-	Groups  []Group  // the open replicas, sorted by ID; the first is the catalog's
-	WAL     *wal.WAL // holds the logs of all groups
+	Groups  []Replica // the open replicas, sorted by ID; the first is the catalog's
+	WAL     *wal.WAL  // holds the logs of all groups
 
 	// Open opens the replica of a data group, creating it if necessary. With bootstrap set,
 	// an empty replica starts the group as its only member.
-	Open func(id uint32, bootstrap bool) (*Group, error)
+	Open func(id uint32, bootstrap bool) (*Replica, error)
 	// Drop deletes a closed replica. It passes term and index to raftgroup.Retire.
 	Drop func(id uint32, term, index uint64) error
 }
 
-func (g *Group) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }
+func (g *Replica) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }
 
 // handOver transfers leadership to the node with the given Raft ID.
-func (g *Group) handOver(ctx context.Context, to string) error {
+func (g *Replica) handOver(ctx context.Context, to string) error {
 	if g.HandOver != nil {
 		return g.HandOver(ctx, to)
 	}
@@ -122,7 +122,7 @@ func (g *Group) handOver(ctx context.Context, to string) error {
 }
 
 // group returns a group by number.
-func (r *Replicas) group(id uint32) *Group {
+func (r *Replicas) group(id uint32) *Replica {
 	if r == nil {
 		return nil
 	}

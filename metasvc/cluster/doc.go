@@ -2,9 +2,9 @@
 // traffic between nodes, which shares one port.
 //
 // A [Node] is opened before the Raft groups, because it provides their transports. A new
-// node calls [Node.Join]; a restarted member calls [Node.Announce]. The cluster refuses a
+// node calls [Manager.Join]; a restarted member calls [Manager.Announce]. The cluster refuses a
 // node whose data directory was wiped, copied, rolled back or removed. After
-// [Node.Attach], a reconciler makes the cluster follow the catalog:
+// [Manager.Attach], a reconciler makes the cluster follow the catalog:
 //
 //   - The catalog leader assigns replicas and preferred leaders to nodes (plan.go).
 //   - Each node opens the replicas assigned to it and deletes the others (replicas.go).

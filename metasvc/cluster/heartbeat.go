@@ -152,16 +152,16 @@ func (a *peerTable) markUnreachable(raftID string) {
 }
 
 // admit implements transport.MuxConfig.Admit.
-func (n *Node) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
+func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
 	finishHandshake(c)
-	if err := n.checkPeerCert(c, h.From.Node); err != nil {
+	if err := mgr.checkPeerCert(c, h.From.Node); err != nil {
 		return err
 	}
 	if err := checkRaftID(h.From); err != nil {
 		return err
 	}
-	n.noteForeignHello(h)
-	self := n.Self()
+	mgr.noteForeignHello(h)
+	self := mgr.Self()
 	switch {
 	case h.From.Raft == self.Raft && h.From.Boot == self.Boot:
 		return &Refusal{Code: transport.CodeTarget, Reason: "the node connected to itself"}
@@ -176,30 +176,30 @@ func (n *Node) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
 		return errClusterMismatch(self, h.From)
 	case h.From.Raft == self.Raft:
 		return errDuplicateNode(self, h.From)
-	case h.Kind == transport.KindBroker && !n.knows(h.From):
+	case h.Kind == transport.KindBroker && !mgr.knows(h.From):
 		return errNotMember(h.From) // the local catalog may be stale; the caller retries
-	case h.Kind == transport.KindBroker && n.brokers.handler.Load() == nil:
+	case h.Kind == transport.KindBroker && mgr.brokers.handler.Load() == nil:
 		return &Refusal{Code: transport.CodeStarting, Reason: "the node is still starting"}
 	}
-	return n.admitPeer(ctx, h.From, h.Kind)
+	return mgr.admitPeer(ctx, h.From, h.Kind)
 }
 
 // verify implements transport.MuxConfig.Verify.
-func (n *Node) verify(ctx context.Context, c net.Conn, h transport.Hello, who Identity, refused *Refusal) error {
-	if err := n.checkPeerCert(c, who.Node); err != nil {
+func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, who Identity, refused *Refusal) error {
+	if err := mgr.checkPeerCert(c, who.Node); err != nil {
 		return err
 	}
 	if refused != nil {
 		// A directory from before the first peer cache sends no heartbeats, so only Raft is told.
 		if h.Kind == transport.KindGroup && refused.Code == transport.CodeRolledBack {
-			n.expel(refused)
+			mgr.expel(refused)
 		}
 		return nil
 	}
 	if err := checkRaftID(who); err != nil {
 		return err
 	}
-	self := n.Self()
+	self := mgr.Self()
 	switch {
 	case who.Raft == self.Raft && who.Boot == self.Boot:
 		return &Refusal{Code: transport.CodeTarget, Reason: "the node connected to itself"}
@@ -210,7 +210,7 @@ func (n *Node) verify(ctx context.Context, c net.Conn, h transport.Hello, who Id
 	case who.Cluster == "" || self.Cluster == "" || who.Raft == self.Raft:
 		return nil
 	}
-	return n.admitPeer(ctx, who, h.Kind)
+	return mgr.admitPeer(ctx, who, h.Kind)
 }
 
 // checkRaftID returns an error if the Raft ID does not derive from the node ID.
@@ -235,36 +235,36 @@ func errDuplicateNode(running, other Identity) error {
 
 // admitPeer decides whether to accept a connection with a presumed member. Raft
 // connections also require that the peer has passed the rollback check.
-func (n *Node) admitPeer(ctx context.Context, id Identity, kind transport.Kind) error {
-	if err := n.checkMembership(id); err != nil {
+func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.Kind) error {
+	if err := mgr.checkMembership(id); err != nil {
 		return err
 	}
-	before, err := n.peers.register(id)
+	before, err := mgr.peers.register(id)
 	if err != nil {
 		return err
 	}
 	if before.Boot != 0 {
-		if n.stillRunning(ctx, before, id) {
+		if mgr.stillRunning(ctx, before, id) {
 			return errDuplicateNode(before, id)
 		}
-		n.peers.replace(before, id)
-		n.links.drop(id.Raft)
-		n.brokers.links.drop(id.Raft)
+		mgr.peers.replace(before, id)
+		mgr.links.drop(id.Raft)
+		mgr.brokers.links.drop(id.Raft)
 	}
 	if kind != transport.KindGroup {
 		return nil
 	}
-	a := n.peers.get(id.Raft)
+	a := mgr.peers.get(id.Raft)
 	if !a.checked && a.refused == nil {
-		err := n.exchange(ctx, id.Raft, id.Address)
+		err := mgr.exchange(ctx, id.Raft, id.Address)
 		if r, ok := errors.AsType[*Refusal](err); ok && r.From != "" && expelled(r) {
 			// The peer refuses this node. Returning its code would make the peer stop.
-			n.expel(r)
-			return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %s is no longer a member of the cluster", n.Self().Node)}
+			mgr.expel(r)
+			return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %s is no longer a member of the cluster", mgr.Self().Node)}
 		} else if err != nil {
 			return err
 		}
-		a = n.peers.get(id.Raft)
+		a = mgr.peers.get(id.Raft)
 	}
 	switch {
 	case a.refused != nil:
@@ -279,8 +279,8 @@ func (n *Node) admitPeer(ctx context.Context, id Identity, kind transport.Kind) 
 // that is unknown, or known only under an earlier Raft ID, is accepted because the local
 // catalog may be stale, unless this node leads the catalog. A removal is permanent, so it
 // is never stale.
-func (n *Node) checkMembership(id Identity) error {
-	r := n.replicas.Load()
+func (mgr *Manager) checkMembership(id Identity) error {
+	r := mgr.replicas.Load()
 	if r == nil {
 		return nil
 	}
@@ -306,8 +306,8 @@ func (n *Node) checkMembership(id Identity) error {
 }
 
 // knows reports whether a node is a member. It returns true before Attach.
-func (n *Node) knows(id Identity) bool {
-	r := n.replicas.Load()
+func (mgr *Manager) knows(id Identity) bool {
+	r := mgr.replicas.Load()
 	if r == nil {
 		return true
 	}
@@ -330,13 +330,13 @@ func errIncarnation(m *catalog.Node, id Identity) error {
 
 // stillRunning reports whether the previously seen process is still running when a new
 // process claims the same identity. It cannot be if both have the same address.
-func (n *Node) stillRunning(ctx context.Context, before, now Identity) bool {
+func (mgr *Manager) stillRunning(ctx context.Context, before, now Identity) bool {
 	if before.Address == now.Address {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
-	c, who, err := n.mux.Dial(ctx, before.Address, transport.Hello{Kind: transport.KindRPC, To: before.Raft})
+	c, who, err := mgr.mux.Dial(ctx, before.Address, transport.Hello{Kind: transport.KindRPC, To: before.Raft})
 	if err == nil {
 		_ = c.Close()
 	}
@@ -344,11 +344,11 @@ func (n *Node) stillRunning(ctx context.Context, before, now Identity) bool {
 }
 
 // resolve returns the address of the node with the given Raft ID.
-func (n *Node) resolve(raftID string) (string, error) {
-	if a := n.peers.get(raftID); a.id.Address != "" {
+func (mgr *Manager) resolve(raftID string) (string, error) {
+	if a := mgr.peers.get(raftID); a.id.Address != "" {
 		return a.id.Address, nil
 	}
-	if r := n.replicas.Load(); r != nil {
+	if r := mgr.replicas.Load(); r != nil {
 		address := ""
 		r.Catalog.State().Nodes(func(m *catalog.Node) {
 			if m.Raft == raftID {
@@ -359,7 +359,7 @@ func (n *Node) resolve(raftID string) (string, error) {
 			return address, nil
 		}
 	}
-	if address, ok := n.peerCache.address(raftID); ok {
+	if address, ok := mgr.peerCache.address(raftID); ok {
 		return address, nil
 	}
 	return "", fmt.Errorf("%w: %s", ErrUnknownNode, raftID)
@@ -367,67 +367,67 @@ func (n *Node) resolve(raftID string) (string, error) {
 
 // exchange exchanges a status heartbeat with a peer. The error may be a [*Refusal] by
 // either side.
-func (n *Node) exchange(ctx context.Context, raftID, address string) error {
+func (mgr *Manager) exchange(ctx context.Context, raftID, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
-	reply, who, err := call(ctx, n, raftID, address, clusterpb.NodeClient.Heartbeat, n.info())
+	reply, who, err := call(ctx, mgr, raftID, address, clusterpb.NodeClient.Heartbeat, mgr.info())
 	if err != nil {
 		return err
 	}
 	if reply.Refused != nil {
 		return decodeRefusal(reply.Refused, who.Raft)
 	}
-	n.peers.note(who.Raft, func(one *peerStatus) { one.answered = time.Now() })
-	return n.recordInfo(who, reply.Info)
+	mgr.peers.note(who.Raft, func(one *peerStatus) { one.answered = time.Now() })
+	return mgr.recordInfo(who, reply.Info)
 }
 
 // recordInfo processes the status that a peer has reported.
-func (n *Node) recordInfo(who Identity, info *Info) error {
+func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	if info.GetRaft() != who.Raft || info.Boot != who.Boot {
 		return errors.New("cluster: status heartbeat does not match the peer's identity")
 	}
 	var refused *Refusal
-	ready := info.Attached && n.replicas.Load() != nil
+	ready := info.Attached && mgr.replicas.Load() != nil
 	// Each process is checked once: a directory can only be rolled back while no process
 	// uses it, and a later status may be older than acknowledgments received since.
-	if ready && !n.peers.get(info.Raft).checked {
-		refused = n.rollback.check(info)
+	if ready && !mgr.peers.get(info.Raft).checked {
+		refused = mgr.rollback.check(info)
 	}
-	newest := n.peers.recordInfo(info, ready && refused == nil, refused)
+	newest := mgr.peers.recordInfo(info, ready && refused == nil, refused)
 	if refused != nil {
 		return refused
 	}
 	if !newest {
 		return nil
 	}
-	n.cfg.Leaders.report(info.Raft, info.Groups)
-	if info.Joining || !n.joinDone() { // other changes can wait for the next tick
-		n.wakeReconciler()
+	mgr.cfg.Leaders.report(info.Raft, info.Groups)
+	if info.Joining || !mgr.joinDone() { // other changes can wait for the next tick
+		mgr.wakeReconciler()
 	}
-	if info.Clock != 0 && n.cfg.OnClock != nil {
-		n.cfg.OnClock(info.Raft, info.Clock)
+	if info.Clock != 0 && mgr.cfg.OnClock != nil {
+		mgr.cfg.OnClock(info.Raft, info.Clock)
 	}
 	return nil
 }
 
 // info returns this node's status.
-func (n *Node) info() *Info {
-	n.infoMu.Lock()
-	defer n.infoMu.Unlock()
-	n.sequence++
-	self := n.Self()
-	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: n.sequence,
-		Listeners: n.cfg.Listeners, Version: n.cfg.Version, Low: n.low(), Slow: n.slow(), Joining: !n.joinDone(), Stopping: n.stopping.Load(), Placed: n.placed.Load()}
-	if n.cfg.Clock != nil {
-		info.Clock = n.cfg.Clock()
+func (mgr *Manager) info() *Info {
+	mgr.infoMu.Lock()
+	defer mgr.infoMu.Unlock()
+	mgr.sequence++
+	self := mgr.Self()
+	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: mgr.sequence,
+		Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Low: mgr.low(), Slow: mgr.slow(), Joining: !mgr.joinDone(), Stopping: mgr.stopping.Load(), Placed: mgr.placed.Load()}
+	if mgr.cfg.Clock != nil {
+		info.Clock = mgr.cfg.Clock()
 	}
-	r := n.replicas.Load()
+	r := mgr.replicas.Load()
 	if r == nil {
 		return info
 	}
-	info.Attached, info.Reach = true, int32(n.reached())
+	info.Attached, info.Reach = true, int32(mgr.reached())
 	for i := range r.Groups {
-		info.Groups = append(info.Groups, n.groupInfo(&r.Groups[i]))
+		info.Groups = append(info.Groups, mgr.groupInfo(&r.Groups[i]))
 	}
 	for _, id := range r.WAL.Groups() {
 		if r.group(id) == nil {
@@ -439,7 +439,7 @@ func (n *Node) info() *Info {
 }
 
 // groupInfo returns the status of a local replica.
-func (n *Node) groupInfo(g *Group) *GroupInfo {
+func (mgr *Manager) groupInfo(g *Replica) *GroupInfo {
 	term := g.Raft.Term() // read first, so that a leader never claims a later term
 	leads, _ := g.Raft.Leader()
 	servers, committed := g.Raft.Configuration() // before the commit index, which then covers it
@@ -453,7 +453,7 @@ func (n *Node) groupInfo(g *Group) *GroupInfo {
 		}
 	}
 	if one.Leads {
-		one.Behind = n.rollback.behind(g.ID, g.Raft)
+		one.Behind = mgr.rollback.behind(g.ID, g.Raft)
 	}
 	return one
 }

@@ -45,14 +45,14 @@ type JoinResponse struct {
 // A former member (Config.Former) never bootstraps. Neither does a node without seeds that
 // an existing cluster is trying to contact. Errors are a [*Refusal] (see [Final]) or
 // [ErrBootstrap].
-func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
-	others, first := n.seeds()
-	first = first && n.cfg.Former == nil
-	if len(others) == 0 && n.cfg.Former != nil {
+func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
+	others, first := mgr.seeds()
+	first = first && mgr.cfg.Former == nil
+	if len(others) == 0 && mgr.cfg.Former != nil {
 		return JoinResponse{}, errors.New("cluster: cannot rejoin: no seeds are configured (cluster.join)")
 	}
 	if len(others) == 0 {
-		members, err := n.awaitExistingCluster(ctx)
+		members, err := mgr.awaitExistingCluster(ctx)
 		if err != nil {
 			return JoinResponse{}, err
 		}
@@ -60,13 +60,13 @@ func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 	}
 	start, logged := time.Now(), lastLogged{}
 	for {
-		w, err := n.askToJoin(ctx, others)
+		w, err := mgr.askToJoin(ctx, others)
 		if err == nil {
-			n.updateSelf(func(id *Identity) { id.Cluster = w.Cluster })
-			n.joined.Store(true)
+			mgr.updateSelf(func(id *Identity) { id.Cluster = w.Cluster })
+			mgr.joined.Store(true)
 			return w, nil
 		}
-		if n.final(err) {
+		if mgr.final(err) {
 			return JoinResponse{}, err
 		}
 		if first && !memberAnswered(err) {
@@ -77,7 +77,7 @@ func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 			}
 		}
 		if time.Since(start) >= joinQuiet && logged.due(err) {
-			n.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
+			mgr.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
 		if !pause(ctx, joinPause) {
 			return JoinResponse{}, fmt.Errorf("cluster: join: %w (%w)", ctx.Err(), err)
@@ -87,21 +87,21 @@ func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 
 // SetBootstrapped records the ID and secret of the cluster that this node has bootstrapped
 // after ErrBootstrap.
-func (n *Node) SetBootstrapped(cluster string, secret []byte) {
-	n.updateSelf(func(id *Identity) { id.Cluster, id.Raft = cluster, id.Node })
-	n.secret.Store(&secret)
+func (mgr *Manager) SetBootstrapped(cluster string, secret []byte) {
+	mgr.updateSelf(func(id *Identity) { id.Cluster, id.Raft = cluster, id.Node })
+	mgr.secret.Store(&secret)
 }
 
-func (n *Node) updateSelf(fn func(*Identity)) {
-	id := n.Self()
+func (mgr *Manager) updateSelf(fn func(*Identity)) {
+	id := mgr.Self()
 	fn(&id)
-	n.self.Store(&id)
+	mgr.self.Store(&id)
 }
 
 // seeds returns the seeds other than this node, and whether this node is the first seed.
-func (n *Node) seeds() (others []string, first bool) {
-	self := n.Self().Address
-	for i, s := range n.cfg.Seeds {
+func (mgr *Manager) seeds() (others []string, first bool) {
+	self := mgr.Self().Address
+	for i, s := range mgr.cfg.Seeds {
 		if s == self {
 			first = first || i == 0
 			continue
@@ -143,7 +143,7 @@ func countNonMembers(err error) (n int) {
 }
 
 // askToJoin tries each seed, following leader redirects, until one admits this node.
-func (n *Node) askToJoin(ctx context.Context, seeds []string) (JoinResponse, error) {
+func (mgr *Manager) askToJoin(ctx context.Context, seeds []string) (JoinResponse, error) {
 	var errs []error
 	asked := map[string]bool{}
 	for ask := slices.Clone(seeds); len(ask) > 0; ask = ask[1:] {
@@ -152,14 +152,14 @@ func (n *Node) askToJoin(ctx context.Context, seeds []string) (JoinResponse, err
 			continue
 		}
 		asked[address] = true
-		w, leader, err := n.askOne(ctx, address)
+		w, leader, err := mgr.askOne(ctx, address)
 		switch {
 		case err == nil && leader == "":
 			return w, nil
 		case err == nil:
 			ask = append(ask, leader)
 			err = errMember{fmt.Errorf("%s redirects to the leader at %s", address, leader)}
-		case n.final(err):
+		case mgr.final(err):
 			return JoinResponse{}, err
 		}
 		errs = append(errs, err)
@@ -167,21 +167,21 @@ func (n *Node) askToJoin(ctx context.Context, seeds []string) (JoinResponse, err
 	return JoinResponse{}, errors.Join(errs...)
 }
 
-func (n *Node) askOne(ctx context.Context, address string) (w JoinResponse, leader string, err error) {
+func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatTimeout)
 	defer cancel()
-	req := &clusterpb.JoinRequest{Listeners: n.cfg.Listeners, Version: n.cfg.Version}
-	if f := n.cfg.Former; f != nil {
+	req := &clusterpb.JoinRequest{Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version}
+	if f := mgr.cfg.Former; f != nil {
 		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
 	}
-	reply, who, err := call(ctx, n, "", address, clusterpb.NodeClient.Join, req)
+	reply, who, err := call(ctx, mgr, "", address, clusterpb.NodeClient.Join, req)
 	switch {
 	case err == nil && reply.Refused != nil:
 		err = decodeRefusal(reply.Refused, "")
 	case err == nil && reply.Leader != "":
 		return JoinResponse{}, reply.Leader, nil
 	case err == nil: // the leader gets this node's first heartbeats
-		err = n.peerCache.set(reply.Cluster, []peer{{Node: who.Node, Raft: who.Raft, Incarnation: who.Incarnation, Address: who.Address}})
+		err = mgr.peerCache.set(reply.Cluster, []peer{{Node: who.Node, Raft: who.Raft, Incarnation: who.Incarnation, Address: who.Address}})
 		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret}, "", err
 	}
 	switch {
@@ -211,8 +211,8 @@ func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*cluster
 
 // answerJoin admits a node if this node leads the catalog, and otherwise returns the leader's
 // address.
-func (n *Node) answerJoin(ctx context.Context, from Identity, req *clusterpb.JoinRequest) (redirect string, err error) {
-	self, r := n.Self(), n.replicas.Load()
+func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterpb.JoinRequest) (redirect string, err error) {
+	self, r := mgr.Self(), mgr.replicas.Load()
 	if self.Cluster == "" || r == nil {
 		return "", &Refusal{Code: transport.CodeStarting, Reason: fmt.Sprintf("node %s is not ready yet", self.Node)}
 	}
@@ -220,7 +220,7 @@ func (n *Node) answerJoin(ctx context.Context, from Identity, req *clusterpb.Joi
 		return "", errClusterMismatch(self, from)
 	}
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
-		address, err := n.resolve(leader)
+		address, err := mgr.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {
 			return "", &Refusal{Code: transport.CodeNotLeader, Reason: "the cluster has no leader"}
 		}
@@ -233,14 +233,14 @@ func (n *Node) answerJoin(ctx context.Context, from Identity, req *clusterpb.Joi
 		return "", err
 	}
 	if req.Former != nil {
-		if err := n.replace(ctx, from, req.Former); err != nil {
+		if err := mgr.replace(ctx, from, req.Former); err != nil {
 			return "", err
 		}
 	}
-	if err := n.checkMembership(from); err != nil {
+	if err := mgr.checkMembership(from); err != nil {
 		return "", err
 	}
-	if err := n.reach(ctx, from); err != nil {
+	if err := mgr.reach(ctx, from); err != nil {
 		return "", unreachable(from, err)
 	}
 	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
@@ -289,10 +289,10 @@ func asRefusal(err error) *Refusal {
 }
 
 // reach returns an error if a node is not reachable at its advertised address.
-func (n *Node) reach(ctx context.Context, id Identity) error {
+func (mgr *Manager) reach(ctx context.Context, id Identity) error {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
-	c, who, err := n.mux.Dial(ctx, id.Address, transport.Hello{Kind: transport.KindRPC, To: id.Raft})
+	c, who, err := mgr.mux.Dial(ctx, id.Address, transport.Hello{Kind: transport.KindRPC, To: id.Raft})
 	if err != nil {
 		return err
 	}
@@ -311,22 +311,22 @@ func unreachable(id Identity, err error) *Refusal {
 // returns a [*Refusal] if the node is no longer a member, another process uses its
 // identity, or all seeds belong to another cluster. Unreachable peers are not an error;
 // status heartbeats inform them later.
-func (n *Node) Announce(ctx context.Context) error {
+func (mgr *Manager) Announce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
 	defer cancel()
 	type target struct{ raft, address string }
 	var targets []target
-	for _, p := range n.peerCache.list() {
+	for _, p := range mgr.peerCache.list() {
 		targets = append(targets, target{p.Raft, p.Address})
 	}
-	seeds, _ := n.seeds()
+	seeds, _ := mgr.seeds()
 	for _, s := range seeds {
 		targets = append(targets, target{"", s})
 	}
 	answers := make(chan error, len(targets))
 	for _, t := range targets {
-		n.work.Go(func() {
-			err := n.exchange(ctx, t.raft, t.address)
+		mgr.work.Go(func() {
+			err := mgr.exchange(ctx, t.raft, t.address)
 			r, ok := errors.AsType[*Refusal](err)
 			if !ok || !(expelled(r) && r.From != "") && !(Final(r) && t.raft == "") {
 				err = nil // another cluster at a cached address is irrelevant; at a seed address it may matter
@@ -344,18 +344,18 @@ func (n *Node) Announce(ctx context.Context) error {
 			refused = err
 		}
 	}
-	return n.checkForeignSeeds(refused, foreign, len(seeds))
+	return mgr.checkForeignSeeds(refused, foreign, len(seeds))
 }
 
 // checkForeignSeeds fails only if every seed belongs to another cluster. A single seed may
 // have lost its disk and bootstrapped a new cluster, which must not keep the remaining
 // members from starting.
-func (n *Node) checkForeignSeeds(refused error, foreign []error, seeds int) error {
+func (mgr *Manager) checkForeignSeeds(refused error, foreign []error, seeds int) error {
 	if refused == nil && len(foreign) > 0 && len(foreign) == seeds {
 		return foreign[0]
 	}
 	for _, err := range foreign {
-		n.log.Error().Err(err).Msg("a seed in cluster.join belongs to another cluster, probably after it started with an empty data directory; stop it and check which data is current")
+		mgr.log.Error().Err(err).Msg("a seed in cluster.join belongs to another cluster, probably after it started with an empty data directory; stop it and check which data is current")
 	}
 	return refused
 }
@@ -363,11 +363,11 @@ func (n *Node) checkForeignSeeds(refused error, foreign []error, seeds int) erro
 // JoinComplete returns a channel that is closed once this node has its place in the catalog
 // and, after Join, votes in the data groups that were assigned to it and leads those that
 // were created for it. Until then the cluster tolerates fewer failures than its size suggests.
-func (n *Node) JoinComplete() <-chan struct{} { return n.joinComplete }
+func (mgr *Manager) JoinComplete() <-chan struct{} { return mgr.joinComplete }
 
-func (n *Node) joinDone() bool {
+func (mgr *Manager) joinDone() bool {
 	select {
-	case <-n.joinComplete:
+	case <-mgr.joinComplete:
 		return true
 	default:
 		return false
@@ -376,14 +376,14 @@ func (n *Node) joinDone() bool {
 
 // observeJoin closes the JoinComplete channel when the join is complete. Only the reconciler
 // calls it.
-func (n *Node) observeJoin(v *view) {
-	if n.joinDone() {
+func (mgr *Manager) observeJoin(v *view) {
+	if mgr.joinDone() {
 		return
 	}
 	own := v.replica(v.self, metasvc.CatalogGroup)
 	inCatalog := slices.Contains(own.Voters, v.self) || isMember(own, v.self) && len(own.Voters) >= catalogVoters
-	if inCatalog && (!n.joined.Load() || v.placed()) {
-		close(n.joinComplete)
+	if inCatalog && (!mgr.joined.Load() || v.placed()) {
+		close(mgr.joinComplete)
 	}
 }
 
@@ -420,20 +420,20 @@ const bootstrapGuardTime = 3 * heartbeatInterval / 2
 
 // noteForeignHello records a hello that is addressed to this node ID from a cluster that
 // this node does not belong to.
-func (n *Node) noteForeignHello(h transport.Hello) {
-	self := n.Self()
+func (mgr *Manager) noteForeignHello(h transport.Hello) {
+	self := mgr.Self()
 	if h.From.Cluster == "" || h.From.Cluster == self.Cluster || h.To != self.Node && !strings.HasPrefix(h.To, self.Node+"-") {
 		return
 	}
 	if self.Cluster == "" {
 		select {
-		case n.contacted <- peer{Node: h.From.Node, Raft: h.From.Raft, Address: h.From.Address}:
+		case mgr.contacted <- peer{Node: h.From.Node, Raft: h.From.Raft, Address: h.From.Address}:
 		default:
 		}
 		return
 	}
-	if n.mayLog(self.Raft) {
-		n.log.Error().Str("peer", h.From.Node).Str("address", h.From.Address).Str("cluster", h.From.Cluster).
+	if mgr.mayLog(self.Raft) {
+		mgr.log.Error().Str("peer", h.From.Node).Str("address", h.From.Address).Str("cluster", h.From.Cluster).
 			Msg("a node of another cluster considers this node a member, probably after a start with an empty data directory; stop one of the two and check which data is current")
 	}
 }
@@ -441,19 +441,19 @@ func (n *Node) noteForeignHello(h transport.Hello) {
 // awaitExistingCluster returns the addresses of members that have dialed this node, now or
 // during an earlier start, or ErrBootstrap if there are none. The addresses are persisted
 // because members stop dialing once the node is removed.
-func (n *Node) awaitExistingCluster(ctx context.Context) (addresses []string, err error) {
-	if len(n.peerCache.list()) == 0 {
+func (mgr *Manager) awaitExistingCluster(ctx context.Context) (addresses []string, err error) {
+	if len(mgr.peerCache.list()) == 0 {
 		select {
-		case p := <-n.contacted:
-			n.log.Warn().Str("peer", p.Node).Str("address", p.Address).Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
-			err = n.peerCache.set("", []peer{p})
+		case p := <-mgr.contacted:
+			mgr.log.Warn().Str("peer", p.Node).Str("address", p.Address).Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
+			err = mgr.peerCache.set("", []peer{p})
 		case <-time.After(bootstrapGuardTime):
 			err = ErrBootstrap
 		case <-ctx.Done():
 			err = fmt.Errorf("cluster: join: %w", ctx.Err())
 		}
 	}
-	for _, p := range n.peerCache.list() {
+	for _, p := range mgr.peerCache.list() {
 		addresses = append(addresses, p.Address)
 	}
 	return addresses, err

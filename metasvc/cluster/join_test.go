@@ -15,7 +15,7 @@ import (
 
 // openUnjoined opens a node that belongs to no cluster. seeds builds the seed list from
 // the node's own address.
-func openUnjoined(t *testing.T, id string, seeds func(own string) []string) *Node {
+func openUnjoined(t *testing.T, id string, seeds func(own string) []string) *Manager {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

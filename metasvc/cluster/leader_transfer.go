@@ -30,9 +30,9 @@ const (
 
 // reached counts the members with recent heartbeats in both directions. Raft only needs a
 // leader that reaches a quorum, but every node's clients must reach it.
-func (n *Node) reached() (members int) {
-	for _, p := range n.others() {
-		if a := n.peers.get(p.Raft); time.Since(a.asked) < reachTime && time.Since(a.answered) < reachTime {
+func (mgr *Manager) reached() (members int) {
+	for _, p := range mgr.others() {
+		if a := mgr.peers.get(p.Raft); time.Since(a.asked) < reachTime && time.Since(a.answered) < reachTime {
 			members++
 		}
 	}
@@ -61,7 +61,7 @@ type handBack struct {
 }
 
 // transferStep returns the step that moves leadership to a more suitable voter, or nil.
-func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
+func (mgr *Manager) transferStep(v *view, g *Replica, l *leadership) step {
 	own := v.infos[v.self]
 	// A node that cannot reach the catalog leader loses its lease, and the groups that it leads
 	// miss all changes. For the catalog, connectivity therefore outranks a drain.
@@ -70,12 +70,12 @@ func (n *Node) transferStep(v *view, g *Group, l *leadership) step {
 		if isCatalog && !c.Leaving && !slices.ContainsFunc(v.successors(g.ID), func(id string) bool { return v.infos[id].Reach >= own.Reach }) {
 			return nil
 		}
-		return func(ctx context.Context) error { return n.transferAway(ctx, v, g) }
+		return func(ctx context.Context) error { return mgr.transferAway(ctx, v, g) }
 	}
 	transfer := func(to, reason string) step {
 		l.better, l.preferred = transferCandidate{}, transferCandidate{} // each attempt pauses clients
 		return func(ctx context.Context) error {
-			n.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership " + reason)
+			mgr.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership " + reason)
 			return g.handOver(ctx, to)
 		}
 	}
@@ -144,10 +144,10 @@ func (v *view) successors(group uint32) []string {
 var errNoSuccessor = errors.New("no other voter can take over leadership")
 
 // transferAway transfers leadership to the best other voter that accepts it.
-func (n *Node) transferAway(ctx context.Context, v *view, g *Group) error {
+func (mgr *Manager) transferAway(ctx context.Context, v *view, g *Replica) error {
 	err := errNoSuccessor
 	for _, to := range v.successors(g.ID) {
-		n.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership")
+		mgr.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership")
 		err = g.handOver(ctx, to)
 		if leads, _ := g.Raft.Leader(); err == nil || !leads || ctx.Err() != nil {
 			break
@@ -158,14 +158,14 @@ func (n *Node) transferAway(ctx context.Context, v *view, g *Group) error {
 
 // Resign transfers the leadership of all groups to other voters, in parallel, and keeps it
 // from returning. The node stops reconciling, so Resign is only for a node that stops.
-func (n *Node) Resign(ctx context.Context) {
-	n.stopping.Store(true)
-	r := n.replicas.Load()
+func (mgr *Manager) Resign(ctx context.Context) {
+	mgr.stopping.Store(true)
+	r := mgr.replicas.Load()
 	if r == nil {
 		return
 	}
-	n.askAll(ctx, n.reachable(), resignPollTime) // tells the peers, and refreshes their status
-	v := n.view()
+	mgr.askAll(ctx, mgr.reachable(), resignPollTime) // tells the peers, and refreshes their status
+	v := mgr.view()
 	var transfers sync.WaitGroup
 	defer transfers.Wait()
 	for i := range r.Groups {
@@ -174,8 +174,8 @@ func (n *Node) Resign(ctx context.Context) {
 			continue
 		}
 		transfers.Go(func() {
-			if err := n.transferAway(ctx, v, g); err != nil {
-				n.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
+			if err := mgr.transferAway(ctx, v, g); err != nil {
+				mgr.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
 			}
 		})
 	}
@@ -193,11 +193,11 @@ const (
 // String returns the name used in logs and errors.
 func (s diskHealth) String() string { return [...]string{"healthy", "slow", "low"}[s] }
 
-func (n *Node) low() bool  { return n.cfg.Low != nil && n.cfg.Low() }
-func (n *Node) slow() bool { return n.cfg.Slow != nil && n.cfg.Slow() }
+func (mgr *Manager) low() bool  { return mgr.cfg.Low != nil && mgr.cfg.Low() }
+func (mgr *Manager) slow() bool { return mgr.cfg.Slow != nil && mgr.cfg.Slow() }
 
 // diskHealth returns the health of this node's disk.
-func (n *Node) diskHealth() diskHealth { return healthOf(&Info{Low: n.low(), Slow: n.slow()}) }
+func (mgr *Manager) diskHealth() diskHealth { return healthOf(&Info{Low: mgr.low(), Slow: mgr.slow()}) }
 
 // healthOf returns the disk health that a node has reported.
 func healthOf(i *Info) diskHealth {

@@ -38,11 +38,11 @@ func sortedListeners(of map[string]string) []catalog.Listener {
 }
 
 // Members returns the cluster members sorted by ID, or nil before Attach.
-func (n *Node) Members() (out []Member) {
-	if n.replicas.Load() == nil {
+func (mgr *Manager) Members() (out []Member) {
+	if mgr.replicas.Load() == nil {
 		return nil
 	}
-	v := n.view()
+	v := mgr.view()
 	for _, c := range v.nodes {
 		out = append(out, v.member(c))
 	}
@@ -62,8 +62,8 @@ func (v *view) member(c *catalog.Node) Member {
 }
 
 // fresh returns a peer's status if it is younger than statusTTL, and nil otherwise.
-func (n *Node) fresh(raftID string) *Info {
-	if a := n.peers.get(raftID); a.reportedSince(time.Now().Add(-statusTTL)) {
+func (mgr *Manager) fresh(raftID string) *Info {
+	if a := mgr.peers.get(raftID); a.reportedSince(time.Now().Add(-statusTTL)) {
 		return a.info
 	}
 	return nil
@@ -71,111 +71,111 @@ func (n *Node) fresh(raftID string) *Info {
 
 // reachable returns the other members that have sent a status recently. The rest send a
 // heartbeat when they return.
-func (n *Node) reachable() []peer {
-	return slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil })
+func (mgr *Manager) reachable() []peer {
+	return slices.DeleteFunc(mgr.others(), func(p peer) bool { return mgr.fresh(p.Raft) == nil })
 }
 
-func (n *Node) sharedSecret() []byte {
-	if s := n.secret.Load(); s != nil {
+func (mgr *Manager) sharedSecret() []byte {
+	if s := mgr.secret.Load(); s != nil {
 		return *s
 	}
-	return n.cfg.Secret
+	return mgr.cfg.Secret
 }
 
 // heartbeatLoop exchanges status heartbeats with all members, periodically and on
 // triggerHeartbeat. An unresponsive peer does not delay the others.
-func (n *Node) heartbeatLoop() {
+func (mgr *Manager) heartbeatLoop() {
 	tick := beat.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	var work sync.WaitGroup
 	defer work.Wait()
 	var rounds sync.Map // Raft ID to *atomic.Int32: exchanges requested and not finished
 	for begun := time.Now(); ; {
-		for _, p := range n.others() {
+		for _, p := range mgr.others() {
 			entry, _ := rounds.LoadOrStore(p.Raft, new(atomic.Int32))
 			if due := entry.(*atomic.Int32); due.Add(1) == 1 {
 				work.Go(func() { // a request during an exchange causes one more, with a newer status
-					for k := int32(1); k > 0 && n.ctx.Err() == nil; k = due.Add(-k) {
-						n.heartbeat(p)
+					for k := int32(1); k > 0 && mgr.ctx.Err() == nil; k = due.Add(-k) {
+						mgr.heartbeat(p)
 					}
 				})
 			}
 		}
 		var soon <-chan time.Time
-		if !n.joinDone() && time.Since(begun) < joinHeartbeatTime {
+		if !mgr.joinDone() && time.Since(begun) < joinHeartbeatTime {
 			soon = time.After(joinHeartbeatInterval)
 		}
 		select {
 		case <-tick.C:
 		case <-soon:
-		case <-n.heartbeatNow:
-		case <-n.ctx.Done():
+		case <-mgr.heartbeatNow:
+		case <-mgr.ctx.Done():
 			return
 		}
 	}
 }
 
 // triggerHeartbeat starts a round of heartbeats immediately.
-func (n *Node) triggerHeartbeat() {
+func (mgr *Manager) triggerHeartbeat() {
 	select {
-	case n.heartbeatNow <- struct{}{}:
+	case mgr.heartbeatNow <- struct{}{}:
 	default:
 	}
 }
 
 // heartbeat exchanges status with one member and handles the outcome.
-func (n *Node) heartbeat(p peer) {
-	address, err := n.resolve(p.Raft)
+func (mgr *Manager) heartbeat(p peer) {
+	address, err := mgr.resolve(p.Raft)
 	if err != nil {
 		return
 	}
-	err = n.exchange(n.ctx, p.Raft, address)
+	err = mgr.exchange(mgr.ctx, p.Raft, address)
 	r, refused := errors.AsType[*Refusal](err)
 	if refused && r.From != "" && expelled(r) {
-		n.expel(r)
+		mgr.expel(r)
 	}
-	if n.ctx.Err() == nil {
+	if mgr.ctx.Err() == nil {
 		// A timeout may only mean a busy machine (statusTTL covers it), and a starting
 		// peer is reachable.
 		starting := refused && r.Code == transport.CodeStarting
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !starting {
-			n.peers.markUnreachable(p.Raft)
+			mgr.peers.markUnreachable(p.Raft)
 		}
-		if n.fresh(p.Raft) == nil {
-			n.cfg.Leaders.report(p.Raft, nil)
+		if mgr.fresh(p.Raft) == nil {
+			mgr.cfg.Leaders.report(p.Raft, nil)
 		}
 		if !starting {
-			n.logReachability(p, address, err)
+			mgr.logReachability(p, address, err)
 		}
 	}
 }
 
 // logReachability logs when a peer becomes unreachable or reachable again.
-func (n *Node) logReachability(p peer, address string, err error) {
+func (mgr *Manager) logReachability(p peer, address string, err error) {
 	if err == nil {
-		if _, down := n.lastLogTime.LoadAndDelete(p.Raft); down {
-			n.log.Info().Str("peer", p.Node).Msg("peer is reachable again")
+		if _, down := mgr.lastLogTime.LoadAndDelete(p.Raft); down {
+			mgr.log.Info().Str("peer", p.Node).Msg("peer is reachable again")
 		}
-	} else if n.mayLog(p.Raft) {
-		n.log.Warn().Err(err).Str("peer", p.Node).Str("address", address).Msg("peer is unreachable")
+	} else if mgr.mayLog(p.Raft) {
+		mgr.log.Warn().Err(err).Str("peer", p.Node).Str("address", address).Msg("peer is unreachable")
 	}
 }
 
 // mayLog rate-limits log messages about a node.
-func (n *Node) mayLog(raftID string) bool {
-	if before, ok := n.lastLogTime.Load(raftID); ok && time.Since(before.(time.Time)) <= logInterval {
+func (mgr *Manager) mayLog(raftID string) bool {
+	if before, ok := mgr.lastLogTime.Load(raftID); ok && time.Since(before.(time.Time)) <= logInterval {
 		return false
 	}
-	n.lastLogTime.Store(raftID, time.Now())
+	mgr.lastLogTime.Store(raftID, time.Now())
 	return true
 }
 
 // others returns the other members from the catalog, or from the peer cache while the
 // catalog lists none.
-func (n *Node) others() []peer {
+func (mgr *Manager) others() []peer {
 	var out []peer
-	self := n.Self()
-	if r := n.replicas.Load(); r != nil {
+	self := mgr.Self()
+	if r := mgr.replicas.Load(); r != nil {
 		r.Catalog.State().Nodes(func(m *catalog.Node) {
 			if m.Raft != self.Raft {
 				out = append(out, peer{Node: m.ID, Raft: m.Raft, Incarnation: m.Incarnation, Address: m.Address})
@@ -183,7 +183,7 @@ func (n *Node) others() []peer {
 		})
 	}
 	if len(out) == 0 {
-		return n.peerCache.list()
+		return mgr.peerCache.list()
 	}
 	return out
 }
@@ -205,9 +205,9 @@ func (s service) Heartbeat(ctx context.Context, info *Info) (*clusterpb.Heartbea
 }
 
 // wakeReconciler triggers a reconciliation.
-func (n *Node) wakeReconciler() {
+func (mgr *Manager) wakeReconciler() {
 	select {
-	case n.wake <- struct{}{}:
+	case mgr.wake <- struct{}{}:
 	default:
 	}
 }

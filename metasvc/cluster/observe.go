@@ -9,7 +9,7 @@ import (
 
 // leaderOf returns this node's view of a group's leader, or the zero value if the leader
 // is changing.
-func leaderOf(g *Group, self string) leader {
+func leaderOf(g *Replica, self string) leader {
 	leads, id := g.Raft.Leader()
 	l := leader{id, g.Raft.Term()}
 	if _, again := g.Raft.Leader(); again != id || id == self && !leads {
@@ -20,50 +20,50 @@ func leaderOf(g *Group, self string) leader {
 
 // observe tracks leaders and peer watermarks, updates the peer cache and detects this
 // node's removal. It runs until Close.
-func (n *Node) observe() {
+func (mgr *Manager) observe() {
 	tick := beat.NewTicker(reconcileEvery)
 	defer tick.Stop()
 	seen, disk := map[uint32]leader{}, healthy
-	watermarks := watermarkStore{node: n, at: time.Now()}
+	watermarks := watermarkStore{node: mgr, at: time.Now()}
 	defer watermarks.write(true)
 	for {
-		changed := n.cfg.Leaders.Changed()
-		r, self := n.replicas.Load(), n.Self()
+		changed := mgr.cfg.Leaders.Changed()
+		r, self := mgr.replicas.Load(), mgr.Self()
 		for i := range r.Groups {
 			id := r.Groups[i].ID
 			l := leaderOf(&r.Groups[i], self.Raft)
 			if l.raft != "" && l.raft != self.Raft && l == seen[id] { // seen twice, so the term is this leader's and not a later one
-				n.rollback.led(id, l.raft, l.term)
+				mgr.rollback.led(id, l.raft, l.term)
 			}
 			if l != seen[id] {
-				n.triggerHeartbeat()
+				mgr.triggerHeartbeat()
 			}
 			seen[id] = l
 		}
-		n.observeSelf(self)
-		if now := n.diskHealth(); now != disk {
+		mgr.observeSelf(self)
+		if now := mgr.diskHealth(); now != disk {
 			disk = now
-			n.triggerHeartbeat()
+			mgr.triggerHeartbeat()
 		}
-		n.rollback.advanceFloors(r)
+		mgr.rollback.advanceFloors(r)
 		watermarks.write(false)
-		if n.keys != nil {
-			n.keys.warn(time.Now())
+		if mgr.keys != nil {
+			mgr.keys.warn(time.Now())
 		}
-		peers, lone := n.others(), n.lone(r, self)
+		peers, lone := mgr.others(), mgr.lone(r, self)
 		if lone {
 			peers = nil // the cached peers have been removed
 		}
 		if lone || len(peers) > 0 {
-			if err := n.peerCache.set(self.Cluster, peers); err != nil {
-				n.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
+			if err := mgr.peerCache.set(self.Cluster, peers); err != nil {
+				mgr.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
 			}
 		}
 		select {
 		case <-tick.C:
 		case <-changed:
-			n.wakeReconciler()
-		case <-n.ctx.Done():
+			mgr.wakeReconciler()
+		case <-mgr.ctx.Done():
 			return
 		}
 	}
@@ -71,7 +71,7 @@ func (n *Node) observe() {
 
 // lone reports whether this node is the only member. It checks the Raft configurations
 // too, because a stale catalog may list only this node.
-func (n *Node) lone(r *Replicas, self Identity) bool {
+func (mgr *Manager) lone(r *Replicas, self Identity) bool {
 	known, others := false, false
 	r.Catalog.State().Nodes(func(m *catalog.Node) {
 		known = known || m.Raft == self.Raft
@@ -87,11 +87,11 @@ func (n *Node) lone(r *Replicas, self Identity) bool {
 
 // observeSelf checks that this node is still a member. It leaves the incarnation for peers
 // to check, because a single node may have a new node file.
-func (n *Node) observeSelf(self Identity) {
-	s := n.replicas.Load().Catalog.State()
+func (mgr *Manager) observeSelf(self Identity) {
+	s := mgr.replicas.Load().Catalog.State()
 	if m, ok := s.Node(self.Node); s.Removed(self.Raft) || ok && m.Raft != self.Raft {
-		if err := n.checkMembership(self); err != nil {
-			n.expel(asRefusal(err))
+		if err := mgr.checkMembership(self); err != nil {
+			mgr.expel(asRefusal(err))
 		}
 	}
 }

@@ -33,8 +33,8 @@ var (
 
 // Barrier asks the leader of a group for a log index that covers every write confirmed
 // before the call.
-func (n *Node) Barrier(ctx context.Context, group uint32) (uint64, error) {
-	out, err := n.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_BARRIER, Group: group})
+func (mgr *Manager) Barrier(ctx context.Context, group uint32) (uint64, error) {
+	out, err := mgr.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_BARRIER, Group: group})
 	if kernel.CodeOf(err) == kernel.CodeUnknown { // a barrier changes nothing
 		err = kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
@@ -42,11 +42,11 @@ func (n *Node) Barrier(ctx context.Context, group uint32) (uint64, error) {
 }
 
 // operate runs an operation on the leader of its group, retrying across leader changes.
-func (n *Node) operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+func (mgr *Manager) operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, operateTime)
 	defer cancel()
 	for try, begun := 1, time.Now(); ; try++ {
-		out, err := n.operateAt(ctx, op)
+		out, err := mgr.operateAt(ctx, op)
 		_, noLeader := errors.AsType[leaderless](err)
 		if noLeader && op.Again { // a leader started the operation and then failed
 			return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v; the operation may still complete when the quorum is restored", err)
@@ -60,19 +60,19 @@ func (n *Node) operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb
 }
 
 // operateAt runs an operation on the current leader of its group.
-func (n *Node) operateAt(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
-	leader, err := n.awaitLeader(ctx, op.Group)
+func (mgr *Manager) operateAt(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+	leader, err := mgr.awaitLeader(ctx, op.Group)
 	if err != nil {
 		return nil, err
 	}
-	if leader == n.Self().Raft {
-		return n.execute(ctx, leader, op)
+	if leader == mgr.Self().Raft {
+		return mgr.execute(ctx, leader, op)
 	}
-	address, err := n.resolve(leader)
+	address, err := mgr.resolve(leader)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", leader, "%v", err)
 	}
-	out, _, err := call(ctx, n, leader, address, clusterpb.NodeClient.Operate, op)
+	out, _, err := call(ctx, mgr, leader, address, clusterpb.NodeClient.Operate, op)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "no response from the leader: %v", err)
 	}
@@ -98,14 +98,14 @@ func (v *view) leaderless(group uint32) error {
 }
 
 // awaitLeader waits until a group has a leader and returns its Raft ID.
-func (n *Node) awaitLeader(ctx context.Context, group uint32) (string, error) {
-	if n.replicas.Load() == nil {
+func (mgr *Manager) awaitLeader(ctx context.Context, group uint32) (string, error) {
+	if mgr.replicas.Load() == nil {
 		return "", errStarting
 	}
 	timeout := time.After(leaderTime)
 	for {
-		changed := n.cfg.Leaders.Changed()
-		if leader, _ := n.cfg.Leaders.Get(group); leader != "" {
+		changed := mgr.cfg.Leaders.Changed()
+		if leader, _ := mgr.cfg.Leaders.Get(group); leader != "" {
 			return leader, nil
 		}
 		select {
@@ -114,7 +114,7 @@ func (n *Node) awaitLeader(ctx context.Context, group uint32) (string, error) {
 		case <-timeout:
 		case <-ctx.Done():
 		}
-		return "", n.view().leaderless(group)
+		return "", mgr.view().leaderless(group)
 	}
 }
 
@@ -132,8 +132,8 @@ func (s service) Operate(ctx context.Context, op *clusterpb.Operation) (*cluster
 }
 
 // execute runs an operation of the node with Raft ID from, if this node leads its group.
-func (n *Node) execute(ctx context.Context, from string, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
-	r := n.replicas.Load()
+func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
+	r := mgr.replicas.Load()
 	g := r.group(op.Group)
 	if g == nil {
 		return nil, errLeaderChanged
@@ -141,26 +141,26 @@ func (n *Node) execute(ctx context.Context, from string, op *clusterpb.Operation
 	if leads, _ := g.Raft.Leader(); !leads {
 		return nil, errLeaderChanged
 	}
-	if from != n.Self().Raft && n.view().node(from) == nil {
+	if from != mgr.Self().Raft && mgr.view().node(from) == nil {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "", "", "%v", errNotMember(Identity{Node: from}))
 	}
 	out, err := new(clusterpb.Outcome), error(nil)
 	switch op.Kind {
 	case clusterpb.Operation_REMOVE:
-		err = n.remove(ctx, op)
+		err = mgr.remove(ctx, op)
 	case clusterpb.Operation_DRAIN:
 		_, err = r.Catalog.Do(ctx, catalog.DrainNode{ID: string(op.Node), Draining: !op.Undo})
-		n.wakeReconciler()
+		mgr.wakeReconciler()
 	case clusterpb.Operation_PIN:
-		out.Index, err = n.changeGroups(ctx, func(v *view) []catalog.DataGroup { return v.pin(op.Target, string(op.Node)) })
+		out.Index, err = mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return v.pin(op.Target, string(op.Node)) })
 	case clusterpb.Operation_UNPIN:
-		out.Index, err = n.changeGroups(ctx, n.unpin)
+		out.Index, err = mgr.changeGroups(ctx, mgr.unpin)
 	case clusterpb.Operation_MOVE:
-		err = n.move(ctx, g, string(op.Node))
+		err = mgr.move(ctx, g, string(op.Node))
 	case clusterpb.Operation_BARRIER:
 		out.Index, err = g.Barrier(ctx)
 	case clusterpb.Operation_RELEASE:
-		return n.release(ctx, g, from)
+		return mgr.release(ctx, g, from)
 	default:
 		err = kernel.Errorf(kernel.CodeNotImplemented, "operation", op.Kind.String(), "unknown operation")
 	}
@@ -168,9 +168,9 @@ func (n *Node) execute(ctx context.Context, from string, op *clusterpb.Operation
 }
 
 // await polls until done returns true. It returns false if ctx ends or the node closes first.
-func (n *Node) await(ctx context.Context, done func(*catalog.State) bool) bool {
-	for !done(n.replicas.Load().Catalog.State()) {
-		if !pause(ctx, pollInterval) || n.ctx.Err() != nil {
+func (mgr *Manager) await(ctx context.Context, done func(*catalog.State) bool) bool {
+	for !done(mgr.replicas.Load().Catalog.State()) {
+		if !pause(ctx, pollInterval) || mgr.ctx.Err() != nil {
 			return false
 		}
 	}

@@ -87,33 +87,33 @@ func (m *mark) note(commit uint64) {
 
 // reconcile brings this node's replicas and the groups that it leads in line with the
 // catalog. It runs until Close.
-func (n *Node) reconcile() {
+func (mgr *Manager) reconcile() {
 	tick := beat.NewTicker(reconcileEvery)
 	defer tick.Stop()
 	var records task // the catalog leader's node and data group records
 	groups := map[uint32]*groupTasks{}
 	for {
-		if n.Refused() == nil && !n.stopping.Load() {
-			n.reconcileOnce(&records, groups)
+		if mgr.Refused() == nil && !mgr.stopping.Load() {
+			mgr.reconcileOnce(&records, groups)
 		}
 		select {
 		case <-tick.C:
-		case <-n.wake:
-		case <-n.ctx.Done():
+		case <-mgr.wake:
+		case <-mgr.ctx.Done():
 			return
 		}
 	}
 }
 
 // reconcileOnce starts the next step of each idle task.
-func (n *Node) reconcileOnce(records *task, groups map[uint32]*groupTasks) {
+func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) {
 	idle := map[uint32]bool{} // read before the view, which must include the effects of finished steps
 	for id, t := range groups {
 		idle[id] = !t.busy.Load()
 	}
 	recordsIdle := !records.busy.Load()
-	v := n.view()
-	n.observeJoin(v)
+	v := mgr.view()
+	mgr.observeJoin(v)
 	run := func(id uint32, d *catalog.DataGroup) {
 		if groups[id] == nil {
 			groups[id], idle[id] = &groupTasks{}, true
@@ -123,45 +123,45 @@ func (n *Node) reconcileOnce(records *task, groups map[uint32]*groupTasks) {
 		}
 		t, next := groups[id], step(nil)
 		if d != nil {
-			next = n.replicaStep(v, d)
+			next = mgr.replicaStep(v, d)
 		}
 		if status := v.replica(v.self, id); next == nil && status.GetLeads() {
-			next = n.leaderStep(v, status, d, &t.leadership)
+			next = mgr.leaderStep(v, status, d, &t.leadership)
 		}
-		n.start(&t.task, id, next)
+		mgr.start(&t.task, id, next)
 	}
 	run(metasvc.CatalogGroup, nil)
 	v.state.DataGroups(func(d *catalog.DataGroup) { run(d.ID, d) })
 	switch {
 	case !v.replica(v.self, metasvc.CatalogGroup).Leads:
-		n.placed.Store(nil)
+		mgr.placed.Store(nil)
 	case recordsIdle && idle[metasvc.CatalogGroup]:
-		next := n.recordsStep(v)
+		next := mgr.recordsStep(v)
 		if next == nil {
-			next = n.planStep(v, groups[metasvc.CatalogGroup].leadership.since)
+			next = mgr.planStep(v, groups[metasvc.CatalogGroup].leadership.since)
 		}
-		n.start(records, metasvc.CatalogGroup, next)
+		mgr.start(records, metasvc.CatalogGroup, next)
 	}
 }
 
 // start runs a step, which may be nil, in the background.
-func (n *Node) start(t *task, group uint32, do step) {
+func (mgr *Manager) start(t *task, group uint32, do step) {
 	if do == nil {
 		return
 	}
 	t.busy.Store(true)
-	n.work.Go(func() {
-		ctx, cancel := context.WithTimeout(n.ctx, changeTime)
+	mgr.work.Go(func() {
+		ctx, cancel := context.WithTimeout(mgr.ctx, changeTime)
 		defer cancel()
-		if err := do(ctx); err != nil && n.ctx.Err() == nil {
+		if err := do(ctx); err != nil && mgr.ctx.Err() == nil {
 			if t.logged.due(err) {
-				n.log.Warn().Err(err).Uint32("group", group).Msg("failed to reconcile cluster membership; retrying")
+				mgr.log.Warn().Err(err).Uint32("group", group).Msg("failed to reconcile cluster membership; retrying")
 			}
-			pause(n.ctx, changePause)
+			pause(mgr.ctx, changePause)
 		}
 		t.busy.Store(false)
-		n.triggerHeartbeat()
-		n.wakeReconciler()
+		mgr.triggerHeartbeat()
+		mgr.wakeReconciler()
 	})
 }
 
@@ -177,8 +177,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 
 // leaderStep returns the next change to a group that this node leads, or nil. d is nil for
 // the catalog.
-func (n *Node) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *leadership) step {
-	g := n.replicas.Load().group(status.Group)
+func (mgr *Manager) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *leadership) step {
+	g := mgr.replicas.Load().group(status.Group)
 	if l.term != status.Term {
 		*l = leadership{term: status.Term, since: time.Now(), returned: l.returned}
 	}
@@ -186,16 +186,16 @@ func (n *Node) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *l
 	if g == nil || v.node(v.self) == nil || d != nil && len(d.Replicas) == 0 {
 		return nil // the catalog does not describe this node or group yet
 	}
-	c := n.wanted(v, g.ID, d, l).next(g.Raft.Servers())
+	c := mgr.wanted(v, g.ID, d, l).next(g.Raft.Servers())
 	if c.act == nothing {
-		return n.transferStep(v, g, l)
+		return mgr.transferStep(v, g, l)
 	}
 	l.mark = mark{} // a learner must reach an index after its addition
 	return func(ctx context.Context) error {
-		log := n.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
+		log := mgr.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
 		switch c.act {
 		case stepDown:
-			return n.transferAway(ctx, v, g)
+			return mgr.transferAway(ctx, v, g)
 		case remove:
 			log.Msg("removing node from Raft group")
 			return g.Raft.RemoveServer(ctx, c.server.ID)
@@ -209,12 +209,12 @@ func (n *Node) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *l
 }
 
 // wanted returns the desired membership of a group.
-func (n *Node) wanted(v *view, group uint32, d *catalog.DataGroup, l *leadership) *wanted {
+func (mgr *Manager) wanted(v *view, group uint32, d *catalog.DataGroup, l *leadership) *wanted {
 	w := &wanted{
 		self:  v.self,
 		up:    func(id string) bool { return v.replica(id, group) != nil },
 		ready: func(id string) bool { return v.caughtUp(id, group, &l.mark) },
-		lost:  func(id string) bool { return d == nil && n.lost(id, l.since) },
+		lost:  func(id string) bool { return d == nil && mgr.lost(id, l.since) },
 		gone: func(id string) bool {
 			c := v.node(id)
 			return d == nil || v.state.Removed(id) || c != nil && c.Leaving && !v.up(id)
@@ -246,7 +246,7 @@ func (v *view) caughtUp(raftID string, group uint32, m *mark) bool {
 
 // recordsStep returns the step that updates the catalog's node records from the status
 // heartbeats, or nil.
-func (n *Node) recordsStep(v *view) step {
+func (mgr *Manager) recordsStep(v *view) step {
 	var ops []catalog.Op
 	for _, i := range v.infos {
 		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: sortedListeners(i.Listeners), Version: i.Version}
@@ -266,7 +266,7 @@ func (n *Node) recordsStep(v *view) step {
 		return nil
 	}
 	return func(ctx context.Context) error {
-		_, err := n.replicas.Load().Catalog.Do(ctx, ops...)
+		_, err := mgr.replicas.Load().Catalog.Do(ctx, ops...)
 		return err
 	}
 }

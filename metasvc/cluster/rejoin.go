@@ -21,35 +21,35 @@ type Former struct {
 // replace removes a rejoining node's former identity through an ordinary membership
 // change, which needs a quorum of the remaining members. It returns nil if there is
 // nothing to remove. It does not decide whether the node may join.
-func (n *Node) replace(ctx context.Context, from Identity, f *clusterpb.Former) error {
-	if self := n.Self(); f.Cluster != self.Cluster {
+func (mgr *Manager) replace(ctx context.Context, from Identity, f *clusterpb.Former) error {
+	if self := mgr.Self(); f.Cluster != self.Cluster {
 		return errClusterMismatch(self, Identity{Node: from.Node, Cluster: f.Cluster})
 	}
-	n.replacing.Lock() // two copies of a directory must not remove each other
-	defer n.replacing.Unlock()
-	m, ok := n.replicas.Load().Catalog.State().Node(from.Node)
+	mgr.replacing.Lock() // two copies of a directory must not remove each other
+	defer mgr.replacing.Unlock()
+	m, ok := mgr.replicas.Load().Catalog.State().Node(from.Node)
 	if !ok || m.Raft != f.Raft || m.Incarnation != f.Incarnation {
 		return nil
 	}
-	if address, err := n.resolve(m.Raft); err == nil && address != from.Address && n.answers(ctx, m.Raft, address) {
+	if address, err := mgr.resolve(m.Raft); err == nil && address != from.Address && mgr.answers(ctx, m.Raft, address) {
 		return errDuplicateNode(Identity{Node: m.ID, Address: address}, from)
 	}
-	if err := n.reach(ctx, from); err != nil {
+	if err := mgr.reach(ctx, from); err != nil {
 		return unreachable(from, err)
 	}
-	n.log.Warn().Str("node", from.Node).Str("was", m.Raft).Str("is", from.Raft).
+	mgr.log.Warn().Str("node", from.Node).Str("was", m.Raft).Str("is", from.Raft).
 		Msg("node reported data corruption; removing it so that it can rejoin as a new member")
-	if err := n.remove(ctx, &clusterpb.Operation{Node: []byte(from.Node)}); err != nil {
+	if err := mgr.remove(ctx, &clusterpb.Operation{Node: []byte(from.Node)}); err != nil {
 		return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("cannot yet remove node %s to let it rejoin after data corruption: %v", from.Node, err)}
 	}
 	return nil
 }
 
 // answers reports whether the node with the given Raft ID is running at an address.
-func (n *Node) answers(ctx context.Context, raftID, address string) bool {
+func (mgr *Manager) answers(ctx context.Context, raftID, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
-	c, who, err := n.mux.Dial(ctx, address, transport.Hello{Kind: transport.KindRPC, To: raftID})
+	c, who, err := mgr.mux.Dial(ctx, address, transport.Hello{Kind: transport.KindRPC, To: raftID})
 	if err == nil {
 		_ = c.Close()
 	}
@@ -58,8 +58,8 @@ func (n *Node) answers(ctx context.Context, raftID, address string) bool {
 
 // final is like Final, but a rejoining node keeps retrying after an incarnation or cluster
 // mismatch, because an operator can still remove its former identity.
-func (n *Node) final(err error) bool {
-	if n.cfg.Former != nil {
+func (mgr *Manager) final(err error) bool {
+	if mgr.cfg.Former != nil {
 		r, ok := errors.AsType[*Refusal](err)
 		if ok && (r.Code == transport.CodeIncarnation || r.Code == transport.CodeCluster) {
 			return false

@@ -22,21 +22,21 @@ const (
 
 // lost reports whether a node has been unreachable for Config.ReplaceAfter. Time before
 // leadSince does not count, because this node may have been the one that was cut off.
-func (n *Node) lost(raftID string, leadSince time.Time) bool {
-	limit := cmp.Or(n.cfg.ReplaceAfter, defaultReplaceAfter)
-	return raftID != n.Self().Raft && time.Since(leadSince) > limit && time.Since(n.peers.get(raftID).seen) > limit
+func (mgr *Manager) lost(raftID string, leadSince time.Time) bool {
+	limit := cmp.Or(mgr.cfg.ReplaceAfter, defaultReplaceAfter)
+	return raftID != mgr.Self().Raft && time.Since(leadSince) > limit && time.Since(mgr.peers.get(raftID).seen) > limit
 }
 
 // newPlanner returns the planner of the catalog leader.
-func (n *Node) newPlanner(v *view, leadSince time.Time) *planner {
-	p := &planner{count: n.cfg.DataGroups, factor: cmp.Or(n.cfg.ReplicationFactor, defaultFactor)}
+func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *planner {
+	p := &planner{count: mgr.cfg.DataGroups, factor: cmp.Or(mgr.cfg.ReplicationFactor, defaultFactor)}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
 		one := planNode{raft: c.Raft, low: v.infos[c.Raft].GetLow()}
 		switch i := v.infos[c.Raft]; {
 		case c.Leaving:
 			one.state = nodeLeaving
-		case n.lost(c.Raft, leadSince):
+		case mgr.lost(c.Raft, leadSince):
 			one.state = nodeLost
 		case !i.GetAttached() || i.Stopping || !isMember(members, c.Raft):
 			one.state = nodeDown // a node that is alone in the catalog bootstraps empty replicas
@@ -55,14 +55,14 @@ func (n *Node) newPlanner(v *view, leadSince time.Time) *planner {
 }
 
 // planStep returns the catalog leader's next change of the data groups, or nil.
-func (n *Node) planStep(v *view, leadSince time.Time) step {
+func (mgr *Manager) planStep(v *view, leadSince time.Time) step {
 	if v.node(v.self) == nil {
 		return nil // the node records come first
 	}
-	p := n.newPlanner(v, leadSince)
+	p := mgr.newPlanner(v, leadSince)
 	if len(p.plan()) > 0 {
 		return func(ctx context.Context) error {
-			_, err := n.changeGroups(ctx, func(v *view) []catalog.DataGroup { return n.newPlanner(v, leadSince).plan() })
+			_, err := mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return mgr.newPlanner(v, leadSince).plan() })
 			return err
 		}
 	}
@@ -72,21 +72,21 @@ func (n *Node) planStep(v *view, leadSince time.Time) step {
 			placed.Nodes = append(placed.Nodes, one.raft)
 		}
 	}
-	if old := n.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) { // a joining node must be able to reach the revision
-		n.placed.Store(placed)
+	if old := mgr.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) { // a joining node must be able to reach the revision
+		mgr.placed.Store(placed)
 	}
 	return nil
 }
 
 // changeGroups commits the data groups that change computes from a current view, and returns
 // the catalog's revision.
-func (n *Node) changeGroups(ctx context.Context, change func(*view) []catalog.DataGroup) (uint64, error) {
-	n.planning.Lock()
-	defer n.planning.Unlock()
-	v, c := n.view(), n.replicas.Load().Catalog
+func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catalog.DataGroup) (uint64, error) {
+	mgr.planning.Lock()
+	defer mgr.planning.Unlock()
+	v, c := mgr.view(), mgr.replicas.Load().Catalog
 	var ops []catalog.Op
 	for _, g := range change(v) {
-		n.log.Info().Uint32("group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).Msg("assigning the replicas of a data group")
+		mgr.log.Info().Uint32("group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).Msg("assigning the replicas of a data group")
 		ops = append(ops, catalog.PutDataGroup{Group: g})
 	}
 	if len(ops) == 0 {
@@ -97,76 +97,76 @@ func (n *Node) changeGroups(ctx context.Context, change func(*view) []catalog.Da
 }
 
 // replicaStep returns the step that opens or deletes this node's replica of a group, or nil.
-func (n *Node) replicaStep(v *view, d *catalog.DataGroup) step {
-	g := n.replicas.Load().group(d.ID)
+func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
+	g := mgr.replicas.Load().group(d.ID)
 	switch assigned := slices.Contains(d.Replicas, v.self); {
 	case assigned && g == nil:
 		return func(context.Context) error {
-			n.log.Info().Uint32("group", d.ID).Msg("opening a replica")
-			return n.openReplica(d.ID, d.Bootstrap == v.self && !d.Ready)
+			mgr.log.Info().Uint32("group", d.ID).Msg("opening a replica")
+			return mgr.openReplica(d.ID, d.Bootstrap == v.self && !d.Ready)
 		}
 	case assigned || g == nil:
 		return nil
 	case abandoned(d):
 		return func(context.Context) error {
 			g.Close()
-			return n.dropReplica(d.ID, g.Raft.Term()+1, math.MaxUint64)
+			return mgr.dropReplica(d.ID, g.Raft.Term()+1, math.MaxUint64)
 		}
 	}
 	if status, leader := v.group(d.ID); leader == "" || leader == v.self || isMember(status, v.self) || !status.Committed {
 		return nil
 	}
-	return func(ctx context.Context) error { return n.releaseReplica(ctx, g) }
+	return func(ctx context.Context) error { return mgr.releaseReplica(ctx, g) }
 }
 
 // releaseReplica deletes a replica that its group no longer needs. It closes the replica
 // before it asks the leader, so that nothing is acknowledged after the leader's answer.
-func (n *Node) releaseReplica(ctx context.Context, g *Group) error {
+func (mgr *Manager) releaseReplica(ctx context.Context, g *Replica) error {
 	g.Close()
-	out, err := n.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RELEASE, Group: g.ID})
+	out, err := mgr.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RELEASE, Group: g.ID})
 	if err != nil {
-		return errors.Join(err, n.openReplica(g.ID, false))
+		return errors.Join(err, mgr.openReplica(g.ID, false))
 	}
-	return n.dropReplica(g.ID, max(out.Term, g.Raft.Term()), out.Index)
+	return mgr.dropReplica(g.ID, max(out.Term, g.Raft.Term()), out.Index)
 }
 
 // release runs on the leader. It confirms that a node is not a member of the group, and
 // returns an index that covers its removal.
-func (n *Node) release(ctx context.Context, g *Group, raftID string) (*clusterpb.Outcome, error) {
+func (mgr *Manager) release(ctx context.Context, g *Replica, raftID string) (*clusterpb.Outcome, error) {
 	if err := g.Raft.Barrier(ctx); err != nil { // commits everything that the node may have acknowledged
 		return nil, errLeaderChanged
 	}
-	status := n.groupInfo(g)
+	status := mgr.groupInfo(g)
 	if !status.Leads || isMember(status, raftID) || !status.Committed {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of group %d", g.ID)
 	}
 	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term}, nil
 }
 
-func (n *Node) openReplica(id uint32, bootstrap bool) error {
-	g, err := n.replicas.Load().Open(id, bootstrap)
-	n.setReplica(id, g)
+func (mgr *Manager) openReplica(id uint32, bootstrap bool) error {
+	g, err := mgr.replicas.Load().Open(id, bootstrap)
+	mgr.setReplica(id, g)
 	return err
 }
 
-func (n *Node) dropReplica(id uint32, term, index uint64) error {
-	n.log.Info().Uint32("group", id).Msg("deleting a replica that is no longer assigned to this node")
-	if err := n.replicas.Load().Drop(id, term, index); err != nil {
-		return errors.Join(err, n.openReplica(id, false))
+func (mgr *Manager) dropReplica(id uint32, term, index uint64) error {
+	mgr.log.Info().Uint32("group", id).Msg("deleting a replica that is no longer assigned to this node")
+	if err := mgr.replicas.Load().Drop(id, term, index); err != nil {
+		return errors.Join(err, mgr.openReplica(id, false))
 	}
-	n.setReplica(id, nil)
+	mgr.setReplica(id, nil)
 	return nil
 }
 
 // setReplica replaces the replica of a group, or removes it if g is nil.
-func (n *Node) setReplica(id uint32, g *Group) {
-	n.replicasMu.Lock()
-	defer n.replicasMu.Unlock()
-	r := *n.replicas.Load()
-	r.Groups = slices.DeleteFunc(slices.Clone(r.Groups), func(old Group) bool { return old.ID == id })
+func (mgr *Manager) setReplica(id uint32, g *Replica) {
+	mgr.replicasMu.Lock()
+	defer mgr.replicasMu.Unlock()
+	r := *mgr.replicas.Load()
+	r.Groups = slices.DeleteFunc(slices.Clone(r.Groups), func(old Replica) bool { return old.ID == id })
 	if g != nil {
 		r.Groups = append(r.Groups, *g)
-		slices.SortFunc(r.Groups, func(a, b Group) int { return cmp.Compare(a.ID, b.ID) })
+		slices.SortFunc(r.Groups, func(a, b Replica) int { return cmp.Compare(a.ID, b.ID) })
 	}
-	n.replicas.Store(&r)
+	mgr.replicas.Store(&r)
 }

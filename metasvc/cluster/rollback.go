@@ -17,7 +17,7 @@ import (
 // was rolled back to an older state has lost acknowledged entries or votes and must not
 // vote again. watermarkStore persists the records periodically.
 type rollbackDetector struct {
-	node *Node
+	node *Manager
 	mu   sync.Mutex
 	of   map[watermarkKey]watermark
 }
@@ -36,7 +36,7 @@ type watermark struct {
 	floor uint64 // highest committed index that the peer is known to have had
 }
 
-func newRollbackDetector(n *Node) *rollbackDetector {
+func newRollbackDetector(n *Manager) *rollbackDetector {
 	return &rollbackDetector{node: n, of: map[watermarkKey]watermark{}}
 }
 
@@ -196,7 +196,7 @@ func (w *rollbackDetector) entries(member func(raftID string) bool) []watermarkE
 
 // watermarkStore persists the peer watermarks.
 type watermarkStore struct {
-	node *Node
+	node *Manager
 	at   time.Time
 	last []watermarkEntry
 }

@@ -11,7 +11,7 @@ import (
 // acknowledgements is not mistaken for a rollback. Only a process that has not been
 // checked yet can have a rolled-back directory.
 func TestDelayedStatusIsNotRollback(t *testing.T) {
-	n := &Node{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable()}
+	n := &Manager{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable()}
 	n.rollback = newRollbackDetector(n)
 	n.replicas.Store(&Replicas{})
 	who := Identity{Node: "2", Raft: "2-a", Boot: 7}
@@ -35,7 +35,7 @@ func TestDelayedStatusIsNotRollback(t *testing.T) {
 // peer's recorded term. A peer with a failing disk may answer in a term it could not
 // persist, and restart without it.
 func TestHeartbeatDoesNotRaiseTermWatermark(t *testing.T) {
-	w := newRollbackDetector(&Node{})
+	w := newRollbackDetector(&Manager{})
 	key := watermarkKey{1, "2-a"}
 	w.Acknowledged(1, "2-a", 4, 10, true)
 	w.Acknowledged(1, "2-a", 5, 10, false)

@@ -69,9 +69,9 @@ type rpcServer struct {
 }
 
 // service implements clusterpb.NodeServer.
-type service struct{ *Node }
+type service struct{ *Manager }
 
-func serveRPC(n *Node, l net.Listener) *rpcServer {
+func serveRPC(n *Manager, l net.Listener) *rpcServer {
 	return serveGRPC(l, maxMessage, service{n}, grpc.MaxConcurrentStreams(maxStreams))
 }
 
@@ -94,9 +94,9 @@ func serveGRPC(l net.Listener, limit int, node clusterpb.NodeServer, more ...grp
 }
 
 // clusterCaller is like callerOf, but refuses a caller that names another cluster or none.
-func (n *Node) clusterCaller(ctx context.Context) (Identity, error) {
+func (mgr *Manager) clusterCaller(ctx context.Context) (Identity, error) {
 	from, err := callerOf(ctx)
-	if cluster := n.Self().Cluster; err == nil && (cluster == "" || from.Cluster != cluster) {
+	if cluster := mgr.Self().Cluster; err == nil && (cluster == "" || from.Cluster != cluster) {
 		err = errors.New("cluster: caller is not in this cluster")
 	}
 	return from, err
@@ -104,9 +104,9 @@ func (n *Node) clusterCaller(ctx context.Context) (Identity, error) {
 
 // memberCaller is like clusterCaller, but also refuses a caller that the local catalog does
 // not list.
-func (n *Node) memberCaller(ctx context.Context) (Identity, error) {
-	from, err := n.clusterCaller(ctx)
-	if err == nil && !n.knows(from) {
+func (mgr *Manager) memberCaller(ctx context.Context) (Identity, error) {
+	from, err := mgr.clusterCaller(ctx)
+	if err == nil && !mgr.knows(from) {
 		err = errNotMember(from)
 	}
 	return from, err
@@ -128,7 +128,7 @@ func (s *rpcServer) close() {
 
 // links is a pool of gRPC connections to other nodes, of one kind.
 type links struct {
-	node   *Node
+	node   *Manager
 	kind   transport.Kind
 	open   func(net.Conn) (*grpc.ClientConn, error)
 	mu     sync.Mutex
@@ -143,14 +143,14 @@ type link struct {
 	conn    *grpc.ClientConn
 }
 
-func newLinks(n *Node, k transport.Kind, open func(net.Conn) (*grpc.ClientConn, error)) *links {
+func newLinks(n *Manager, k transport.Kind, open func(net.Conn) (*grpc.ClientConn, error)) *links {
 	return &links{node: n, kind: k, open: open, list: map[string]*link{}}
 }
 
 // call invokes a method on the node with the given Raft ID, or on any node at the address
 // if raftID is empty. It returns the responder's identity. A refused connection yields a
 // [*Refusal].
-func call[Req, Reply any](ctx context.Context, n *Node, raftID, address string,
+func call[Req, Reply any](ctx context.Context, n *Manager, raftID, address string,
 	method func(clusterpb.NodeClient, context.Context, Req, ...grpc.CallOption) (*Reply, error), req Req) (*Reply, Identity, error) {
 	k, err := n.links.get(ctx, raftID, address)
 	if err != nil {

@@ -33,13 +33,13 @@ var ErrNoSegment = errors.New("cluster: no other node has the segment")
 // Segment reads a group's segment from another replica, starting at byte offset from.
 // Successive calls rotate through the peers, because one copy may be corrupt. A failed
 // read can be resumed at the offset it reached. Segment implements store.Source.
-func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error) {
-	list := n.holders(group)
-	turn, without := int(n.asked.Add(1)), 0
+func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error) {
+	list := mgr.holders(group)
+	turn, without := int(mgr.asked.Add(1)), 0
 	errs := []error{ErrNoSegment}
 	for i := range list {
 		p := list[(turn+i)%len(list)]
-		r, err := openStream(ctx, n, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: group, Id: id, From: from})
+		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: group, Id: id, From: from})
 		if err == nil {
 			return r, nil
 		}
@@ -55,31 +55,31 @@ func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64)
 }
 
 // holders returns the other members that have, or should have, a replica of a group.
-func (n *Node) holders(group uint32) []peer {
-	if n.replicas.Load() == nil {
-		return n.others()
+func (mgr *Manager) holders(group uint32) []peer {
+	if mgr.replicas.Load() == nil {
+		return mgr.others()
 	}
-	v := n.view()
+	v := mgr.view()
 	d, _ := v.state.DataGroup(group)
-	return slices.DeleteFunc(n.others(), func(p peer) bool {
+	return slices.DeleteFunc(mgr.others(), func(p peer) bool {
 		return v.replica(p.Raft, group) == nil && !isMember(v.replica(v.self, group), p.Raft) && (d == nil || !slices.Contains(d.Replicas, p.Raft))
 	})
 }
 
 // Backup reads the backup stream of a data group from its leader.
-func (n *Node) Backup(ctx context.Context, group uint32) (io.ReadCloser, error) {
-	leader, err := n.awaitLeader(ctx, group)
+func (mgr *Manager) Backup(ctx context.Context, group uint32) (io.ReadCloser, error) {
+	leader, err := mgr.awaitLeader(ctx, group)
 	if err != nil {
 		return nil, err
 	}
-	return openStream(ctx, n, leader, clusterpb.NodeClient.Backup, &clusterpb.BackupRequest{Group: group})
+	return openStream(ctx, mgr, leader, clusterpb.NodeClient.Backup, &clusterpb.BackupRequest{Group: group})
 }
 
 // chunkStream is the receiving end of a byte stream.
 type chunkStream = grpc.ServerStreamingClient[clusterpb.Chunk]
 
 // openStream opens a byte stream from a peer and reads its first chunk.
-func openStream[Req any](ctx context.Context, n *Node, raftID string,
+func openStream[Req any](ctx context.Context, n *Manager, raftID string,
 	method func(clusterpb.NodeClient, context.Context, Req, ...grpc.CallOption) (chunkStream, error), req Req) (io.ReadCloser, error) {
 	address, err := n.resolve(raftID)
 	if err != nil {

@@ -17,26 +17,26 @@ const askTime = time.Second
 // Status polls the members for up to a second and returns the current cluster status.
 // Members that do not respond are reported unreachable. It avoids cached status because
 // operators use it to decide whether another node can be stopped.
-func (n *Node) Status() kernel.ClusterStatus {
+func (mgr *Manager) Status() kernel.ClusterStatus {
 	asked := time.Now()
-	n.askAll(n.ctx, n.reachable(), askTime)
-	return n.status(asked)
+	mgr.askAll(mgr.ctx, mgr.reachable(), askTime)
+	return mgr.status(asked)
 }
 
 // Known is like Status but uses the heartbeats of the last few seconds and does not block.
-func (n *Node) Known() kernel.ClusterStatus { return n.status(time.Now().Add(-statusTTL)) }
+func (mgr *Manager) Known() kernel.ClusterStatus { return mgr.status(time.Now().Add(-statusTTL)) }
 
 // status builds the cluster status from the heartbeats received since the given time.
-func (n *Node) status(since time.Time) kernel.ClusterStatus {
-	self := n.Self()
+func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
+	self := mgr.Self()
 	out := kernel.ClusterStatus{Cluster: self.Cluster, Node: self.Node}
-	if err := n.Refused(); err != nil {
+	if err := mgr.Refused(); err != nil {
 		out.Refused = err.Error()
 	}
-	if n.replicas.Load() == nil {
+	if mgr.replicas.Load() == nil {
 		return out
 	}
-	v := n.viewSince(since)
+	v := mgr.viewSince(since)
 	groups := append([]*catalog.DataGroup{{ID: metasvc.CatalogGroup}}, v.dataGroups()...)
 	for _, d := range groups {
 		g, leader := v.group(d.ID)
@@ -48,7 +48,7 @@ func (n *Node) status(since time.Time) kernel.ClusterStatus {
 	}
 	for _, c := range v.nodes {
 		one := v.describe(c, groups)
-		if n.peers.get(c.Raft).refused != nil {
+		if mgr.peers.get(c.Raft).refused != nil {
 			one.State = kernel.NodeRefused
 		}
 		out.Nodes = append(out.Nodes, one)
@@ -107,11 +107,11 @@ type DiskShortage struct {
 }
 
 // DiskShortage evaluates the latest heartbeats. It is cheap while no node is low.
-func (n *Node) DiskShortage() (s DiskShortage) {
-	if n.replicas.Load() == nil || !n.low() && !n.peers.anyLow() {
+func (mgr *Manager) DiskShortage() (s DiskShortage) {
+	if mgr.replicas.Load() == nil || !mgr.low() && !mgr.peers.anyLow() {
 		return s
 	}
-	return n.view().diskShortage()
+	return mgr.view().diskShortage()
 }
 
 func (v *view) diskShortage() (s DiskShortage) {
@@ -134,13 +134,13 @@ func (v *view) diskShortage() (s DiskShortage) {
 
 // FullyReplicated polls the other members for up to a second and returns the Raft IDs of
 // those that have every segment of a group.
-func (n *Node) FullyReplicated(ctx context.Context, group uint32) (list []string) {
-	if n.replicas.Load() == nil {
+func (mgr *Manager) FullyReplicated(ctx context.Context, group uint32) (list []string) {
+	if mgr.replicas.Load() == nil {
 		return nil
 	}
 	asked := time.Now()
-	n.askAll(ctx, n.others(), askTime)
-	v := n.viewSince(asked)
+	mgr.askAll(ctx, mgr.others(), askTime)
+	v := mgr.viewSince(asked)
 	for id := range v.infos {
 		if id != v.self && v.caughtUp(id, group, nil) {
 			list = append(list, id)
@@ -150,17 +150,17 @@ func (n *Node) FullyReplicated(ctx context.Context, group uint32) (list []string
 }
 
 // askAll exchanges heartbeats with the members concurrently, for at most limit.
-func (n *Node) askAll(caller context.Context, members []peer, limit time.Duration) {
+func (mgr *Manager) askAll(caller context.Context, members []peer, limit time.Duration) {
 	// Cancel instead of setting a deadline: an expired deadline would close the shared
 	// connection.
-	ctx, cancel := context.WithCancel(n.ctx)
+	ctx, cancel := context.WithCancel(mgr.ctx)
 	defer cancel()
 	defer context.AfterFunc(caller, cancel)()
 	defer time.AfterFunc(limit, cancel).Stop()
 	var work sync.WaitGroup
 	for _, p := range members {
-		if address, err := n.resolve(p.Raft); err == nil {
-			work.Go(func() { _ = n.exchange(ctx, p.Raft, address) }) // a failure leaves the old status
+		if address, err := mgr.resolve(p.Raft); err == nil {
+			work.Go(func() { _ = mgr.exchange(ctx, p.Raft, address) }) // a failure leaves the old status
 		}
 	}
 	work.Wait()

@@ -174,8 +174,8 @@ func checkCertName(leaf *x509.Certificate, node string) error {
 }
 
 // checkPeerCert checks that a peer's certificate matches the node ID it claims.
-func (n *Node) checkPeerCert(c net.Conn, node string) error {
-	if n.keys == nil {
+func (mgr *Manager) checkPeerCert(c net.Conn, node string) error {
+	if mgr.keys == nil {
 		return nil
 	}
 	t, ok := c.(*tls.Conn)
@@ -194,11 +194,11 @@ const (
 
 // CertificateExpiry returns when this node's cluster certificate expires. ok is false if
 // cluster TLS is off.
-func (n *Node) CertificateExpiry() (until time.Time, ok bool) {
-	if n.keys == nil {
+func (mgr *Manager) CertificateExpiry() (until time.Time, ok bool) {
+	if mgr.keys == nil {
 		return time.Time{}, false
 	}
-	cert, _ := n.keys.current()
+	cert, _ := mgr.keys.current()
 	return cert.Leaf.NotAfter, true
 }
 

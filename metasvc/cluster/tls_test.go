@@ -93,7 +93,7 @@ func (a *testAuthority) change(c *Config) { c.TLS = a.node(c.Identity.Node) }
 func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	a := startNode(t, "1", ours.change)
-	reach := func(from, to *Node) error {
+	reach := func(from, to *Manager) error {
 		c, _, err := from.mux.Dial(t.Context(), to.Self().Address, transport.Hello{Kind: transport.KindBroker, To: to.Self().Raft})
 		if err == nil {
 			_ = c.Close()
@@ -104,7 +104,7 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	foreign, plain := startNode(t, "2", theirs.change), startNode(t, "2", nil)
-	for name, b := range map[string]*Node{"from another CA": foreign, "without": plain} {
+	for name, b := range map[string]*Manager{"from another CA": foreign, "without": plain} {
 		if reach(a, b) == nil || reach(b, a) == nil {
 			t.Errorf("peer certificate (%s): connection succeeded, want it rejected", name)
 		}
@@ -202,7 +202,7 @@ func TestCertificateExpiryIsLogged(t *testing.T) {
 	}
 	var log bytes.Buffer
 	k.log = zerolog.New(&log)
-	n := &Node{keys: k}
+	n := &Manager{keys: k}
 	until, ok := n.CertificateExpiry()
 	if left := time.Until(until); !ok || left > ours.life || left < ours.life-time.Minute {
 		t.Errorf("CertificateExpiry() = %v, %v; want the certificate's NotAfter, true", until, ok)

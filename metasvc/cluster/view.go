@@ -17,16 +17,16 @@ type view struct {
 }
 
 // view returns the statuses of the last few seconds. Call it only after Attach.
-func (n *Node) view() *view { return n.viewSince(time.Now().Add(-statusTTL)) }
+func (mgr *Manager) view() *view { return mgr.viewSince(time.Now().Add(-statusTTL)) }
 
 // viewSince returns the statuses received since the given time.
-func (n *Node) viewSince(since time.Time) *view {
-	own := n.info()
-	v := &view{self: own.Raft, state: n.replicas.Load().Catalog.State(),
+func (mgr *Manager) viewSince(since time.Time) *view {
+	own := mgr.info()
+	v := &view{self: own.Raft, state: mgr.replicas.Load().Catalog.State(),
 		infos: map[string]*Info{own.Raft: own}, at: map[string]time.Time{own.Raft: time.Now()}}
 	v.state.Nodes(func(c *catalog.Node) {
 		v.nodes = append(v.nodes, c)
-		if a := n.peers.get(c.Raft); a.reportedSince(since) {
+		if a := mgr.peers.get(c.Raft); a.reportedSince(since) {
 			v.infos[c.Raft], v.at[c.Raft] = a.info, a.at
 		}
 	})

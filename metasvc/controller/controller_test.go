@@ -136,7 +136,7 @@ func TestLockModes(t *testing.T) {
 func TestRefusedOp(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		n, topic := c.nodes[0], kernel.Topic{ID: kernel.TopicID{1}, Name: "t"}
-		group := catalog.PutGroup{Group: catalog.Group{Topic: topic.ID}}
+		group := catalog.PutShareGroup{Group: catalog.ShareGroup{Topic: topic.ID}}
 		if _, err := n.Update(t.Context(), func(tx *Tx) error { tx.Add(group); return nil }); kernel.CodeOf(err) != kernel.CodeNotFound {
 			t.Errorf("Update with a group of a missing topic: got %v, want CodeNotFound", err)
 		}

@@ -46,7 +46,7 @@ type localNode interface {
 	Backup(ctx context.Context, request kernel.BackupRequest) (kernel.BackupReport, error)
 }
 
-// clusterAdmin is the part of cluster.Node that the API uses.
+// clusterAdmin is the part of cluster.Manager that the API uses.
 type clusterAdmin interface {
 	Status() kernel.ClusterStatus
 	Remove(ctx context.Context, node string, force bool) error

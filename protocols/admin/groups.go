@@ -51,7 +51,7 @@ type groupDetails struct {
 	Partitions []progressInfo `json:"partitions"`
 }
 
-func describeGroup(g *status.Group) groupInfo {
+func describeGroup(g *status.ShareGroup) groupInfo {
 	info := groupInfo{
 		Name: g.Name, VHost: g.Address.Tenant, Kind: "share", State: stateOf(g.Stats != nil), Topic: g.Address.Topic,
 		Topics: []string{g.Address.Topic}, Declared: g.Queue() != nil,
@@ -92,13 +92,13 @@ func listGroups(c *call) error {
 }
 
 // visibleGroups returns the share groups of vhost that the user may see.
-func (c *call) visibleGroups(vhost string) []status.Group {
-	return c.hideSessions(vhost, c.s.status.Groups(func(a kernel.GroupAddress) bool { return a.Tenant == vhost }))
+func (c *call) visibleGroups(vhost string) []status.ShareGroup {
+	return c.hideSessions(vhost, c.s.status.Groups(func(a kernel.ShareGroupAddress) bool { return a.Tenant == vhost }))
 }
 
 // hideSessions removes the groups of the MQTT sessions that the user may not see.
-func (c *call) hideSessions(vhost string, groups []status.Group) []status.Group {
-	if c.hasRole(roleMonitoring) || !slices.ContainsFunc(groups, func(g status.Group) bool { return g.Address.IsSession() }) {
+func (c *call) hideSessions(vhost string, groups []status.ShareGroup) []status.ShareGroup {
+	if c.hasRole(roleMonitoring) || !slices.ContainsFunc(groups, func(g status.ShareGroup) bool { return g.Address.IsSession() }) {
 		return groups
 	}
 	own := map[string]bool{}
@@ -106,7 +106,7 @@ func (c *call) hideSessions(vhost string, groups []status.Group) []status.Group 
 	for _, ref := range refs {
 		own[ref.clientID] = true
 	}
-	return slices.DeleteFunc(groups, func(g status.Group) bool {
+	return slices.DeleteFunc(groups, func(g status.ShareGroup) bool {
 		client, isSession := g.Address.Session()
 		return isSession && !own[client]
 	})
@@ -117,7 +117,7 @@ func (c *call) hideSessions(vhost string, groups []status.Group) []status.Group 
 func getGroup(c *call) error {
 	vhost, name := c.args[0], c.args[1]
 	g, ok := c.s.status.Queue(vhost, name)
-	if !ok && (kernel.GroupAddress{Group: name}).IsPrivate() {
+	if !ok && (kernel.ShareGroupAddress{Group: name}).IsPrivate() {
 		for _, each := range c.visibleGroups(vhost) {
 			if each.Address.IsPrivate() && describeGroup(&each).Name == name {
 				g, ok = each, true
@@ -127,7 +127,7 @@ func getGroup(c *call) error {
 	if !ok {
 		return getKafkaGroup(c)
 	}
-	g = c.measure([]status.Group{g}, &statuspb.Detail{Progress: true})[0]
+	g = c.measure([]status.ShareGroup{g}, &statuspb.Detail{Progress: true})[0]
 	return writeObject(c, groupDetails{describeGroup(&g), describeProgress(g.Address.Topic, g.Stats.GetProgress())})
 }
 

@@ -57,7 +57,7 @@ type logConsumerInfo struct {
 // logAddress returns the topic in the path, with the group of its queue. The name is a
 // share address, or a topic of the kind in the query. Without one, the first kind that
 // exists is used.
-func (c *call) logAddress() (kernel.GroupAddress, error) {
+func (c *call) logAddress() (kernel.ShareGroupAddress, error) {
 	if isShare(c.args[1]) {
 		q, err := c.queue()
 		return q.Address, err
@@ -89,7 +89,7 @@ func getLog(c *call) error {
 	}
 	t = c.measureTopics([]status.Topic{t})[0]
 	info := logInfo{topicInfo: c.describeTopic(&t), Bounds: c.describePartitions(&t), Groups: []logGroupInfo{}}
-	groups := slices.DeleteFunc(c.s.status.GroupsOfTopic(addr.Tenant, addr.Topic), func(g status.Group) bool {
+	groups := slices.DeleteFunc(c.s.status.GroupsOfTopic(addr.Tenant, addr.Topic), func(g status.ShareGroup) bool {
 		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
 	})
 	info.Omitted = max(len(groups)-maxLogGroups, 0)
@@ -117,7 +117,7 @@ func getLog(c *call) error {
 
 // describeShareGroup returns a share group, followed by an entry for each of its stream
 // and replay consumers, which have positions of their own.
-func (c *call) describeShareGroup(g *status.Group, consumers []status.Consumer) []logGroupInfo {
+func (c *call) describeShareGroup(g *status.ShareGroup, consumers []status.Consumer) []logGroupInfo {
 	summary := describeGroup(g)
 	list := []logGroupInfo{{
 		Name: summary.Name, Kind: summary.Kind, ClientID: summary.Client, TopicKind: topicKinds[g.Address.Kind], Lag: summary.Lag,

@@ -152,7 +152,7 @@ func (p *metricsPage) fill(c *call) error {
 			p.addConsumerGroup(c, &groups[i])
 		}
 	}
-	queues := slices.DeleteFunc(c.s.status.Queues(vhosts...), func(q status.Group) bool { return !c.s.status.Leads(q.Topic.Location) })
+	queues := slices.DeleteFunc(c.s.status.Queues(vhosts...), func(q status.ShareGroup) bool { return !c.s.status.Leads(q.Topic.Location) })
 	for _, q := range c.measure(queues, &statuspb.Detail{Backlog: true}) {
 		if q.Stats != nil {
 			p.addQueue(&q)
@@ -161,7 +161,7 @@ func (p *metricsPage) fill(c *call) error {
 	return nil
 }
 
-func (p *metricsPage) addQueue(q *status.Group) {
+func (p *metricsPage) addQueue(q *status.ShareGroup) {
 	labels, b := labelSet("queue", q.Name, "vhost", q.Address.Tenant), newBacklog(q)
 	p.add(metricMessages, float64(q.Count(statuspb.Ready)+q.Count(statuspb.Unacked)), labels)
 	p.add(metricReady, float64(q.Count(statuspb.Ready)), labels)

@@ -78,7 +78,7 @@ func (c *call) loadSessions(vhost string, rows map[string]*sessionRow) error {
 	defer cancel()
 	sessions, err := c.s.broker.Sessions.Describe(ctx, vhost, slices.Collect(maps.Keys(rows)))
 	var ids []uint64
-	var groups []status.Group
+	var groups []status.ShareGroup
 	for _, s := range sessions {
 		if s.Connection != 0 {
 			ids = append(ids, uint64(s.Connection))
@@ -92,7 +92,7 @@ func (c *call) loadSessions(vhost string, rows map[string]*sessionRow) error {
 			}
 		}
 	}
-	measured := map[kernel.GroupAddress]*status.Group{}
+	measured := map[kernel.ShareGroupAddress]*status.ShareGroup{}
 	for i := range c.measure(groups, nil) {
 		measured[groups[i].Address] = &groups[i]
 	}
@@ -104,7 +104,7 @@ func (c *call) loadSessions(vhost string, rows map[string]*sessionRow) error {
 	return err
 }
 
-func (row *sessionRow) describe(s *session.Status, connection string, groups map[kernel.GroupAddress]*status.Group) {
+func (row *sessionRow) describe(s *session.Status, connection string, groups map[kernel.ShareGroupAddress]*status.ShareGroup) {
 	info := &row.info
 	row.found, info.User, info.Durable, info.Expiry = true, s.Owner, s.Durable, int64(s.Expiry.Seconds())
 	info.Connected, info.Connection, info.Subscriptions = s.Connection != 0, connection, len(s.Subscriptions)

@@ -58,7 +58,7 @@ type backlog struct {
 	OldestAge       int64  `json:"oldest_message_age_ms"`
 }
 
-func newBacklog(q *status.Group) (b backlog) {
+func newBacklog(q *status.ShareGroup) (b backlog) {
 	measured, ready := q.Stats.GetBacklog(), q.Count(statuspb.Ready)
 	if measured == nil {
 		return b
@@ -85,10 +85,10 @@ type queueDetails struct {
 
 // listQueues is GET /api/queues and /api/queues/{vhost}.
 func listQueues(c *call) error {
-	l := listing[status.Group]{
-		rows: c.s.status.Queues(c.selectedVHosts()...), name: func(q *status.Group) string { return q.Name },
-		show: func(q *status.Group) any { return c.describeQueue(q) }, brief: briefQueue,
-		load: func(rows []status.Group, column string) {
+	l := listing[status.ShareGroup]{
+		rows: c.s.status.Queues(c.selectedVHosts()...), name: func(q *status.ShareGroup) string { return q.Name },
+		show: func(q *status.ShareGroup) any { return c.describeQueue(q) }, brief: briefQueue,
+		load: func(rows []status.ShareGroup, column string) {
 			if column != "name" && column != "vhost" {
 				c.measure(rows, &statuspb.Detail{Backlog: !isBriefColumn(column)})
 			}
@@ -98,13 +98,13 @@ func listQueues(c *call) error {
 }
 
 // measure sets the Stats of groups and returns them. detail may be nil.
-func (c *call) measure(groups []status.Group, detail *statuspb.Detail) []status.Group {
+func (c *call) measure(groups []status.ShareGroup, detail *statuspb.Detail) []status.ShareGroup {
 	c.s.status.MeasureGroups(c.r.Context(), groups, detail)
 	return groups
 }
 
 // queue returns the definition of the queue named in the path.
-func (c *call) queue() (status.Group, error) {
+func (c *call) queue() (status.ShareGroup, error) {
 	q, ok := c.s.status.Queue(c.args[0], c.args[1])
 	if !ok {
 		return q, errNotFound
@@ -118,7 +118,7 @@ func getQueue(c *call) error {
 	if err != nil {
 		return err
 	}
-	measured := c.measure([]status.Group{q}, &statuspb.Detail{Backlog: true, Members: math.MaxInt32})
+	measured := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Backlog: true, Members: math.MaxInt32})
 	out := queueDetails{queueInfo: c.describeQueue(&measured[0]), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
 	for _, m := range c.s.status.ConsumersOf(c.r.Context(), measured)[0] {
 		if !m.Pull {
@@ -209,7 +209,7 @@ func previewQueueDeletion(c *call) error {
 	if err != nil {
 		return err
 	}
-	q = c.measure([]status.Group{q}, nil)[0]
+	q = c.measure([]status.ShareGroup{q}, nil)[0]
 	t := c.measureTopics([]status.Topic{{Topic: q.Topic}})[0]
 	if q.Stats == nil || t.Stats == nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
@@ -243,7 +243,7 @@ func purgeQueue(c *call) error {
 // idleSinceLayout is RabbitMQ's format for idle_since.
 const idleSinceLayout = "2006-01-02T15:04:05.000-07:00"
 
-func (c *call) describeQueue(q *status.Group) queueInfo {
+func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 	info := c.s.defineQueue(q)
 	info.placementInfo = c.placement(q.Topic.Location, q.Stats != nil)
 	if t, ok := c.s.broker.View.Tenant(q.Address.Tenant); ok {
@@ -279,7 +279,7 @@ func isBriefColumn(column string) bool {
 }
 
 // briefQueue is describeQueue without the policies and the backlog, which is read from the log.
-func briefQueue(q *status.Group, column string) any {
+func briefQueue(q *status.ShareGroup, column string) any {
 	if !isBriefColumn(column) {
 		return nil
 	}
@@ -293,7 +293,7 @@ func briefQueue(q *status.Group, column string) any {
 }
 
 // defineQueue returns the fields of a queue's declaration.
-func (s *Server) defineQueue(q *status.Group) queueInfo {
+func (s *Server) defineQueue(q *status.ShareGroup) queueInfo {
 	info := queueInfo{Name: q.Name, VHost: q.Address.Tenant, Type: "classic", Durable: !q.Topic.Volatile(), Arguments: map[string]any{}}
 	if d := q.Queue(); d != nil {
 		info.Type = d.Type.String()

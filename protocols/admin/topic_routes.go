@@ -67,7 +67,7 @@ type routeStats struct {
 	LastRejection string `json:"last_rejection,omitempty"`
 }
 
-func (c *call) describeRoute(g *status.Group) routeInfo {
+func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
 	info := routeInfo{routeDefinition: defineRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
 	if g.Stats == nil {
 		return info
@@ -86,28 +86,28 @@ func (c *call) describeRoute(g *status.Group) routeInfo {
 // listTopicRoutes is GET /api/routes[/{vhost}].
 func listTopicRoutes(c *call) error {
 	rows := c.measure(c.s.topicRoutes(c.selectedVHosts()...), nil)
-	return list(c, rows, func(g *status.Group) string { return g.Spec.Route.Name }, func(g *status.Group) any { return c.describeRoute(g) })
+	return list(c, rows, func(g *status.ShareGroup) string { return g.Spec.Route.Name }, func(g *status.ShareGroup) any { return c.describeRoute(g) })
 }
 
 // topicRoutes returns the share groups of the routes in vhosts, by virtual host and name.
-func (s *Server) topicRoutes(vhosts ...string) []status.Group {
-	list := s.status.Groups(func(a kernel.GroupAddress) bool {
+func (s *Server) topicRoutes(vhosts ...string) []status.ShareGroup {
+	list := s.status.Groups(func(a kernel.ShareGroupAddress) bool {
 		_, isRoute := a.Route()
 		return isRoute && slices.Contains(vhosts, a.Tenant)
 	})
-	slices.SortFunc(list, func(x, y status.Group) int {
+	slices.SortFunc(list, func(x, y status.ShareGroup) int {
 		return cmp.Or(cmp.Compare(x.Address.Tenant, y.Address.Tenant), cmp.Compare(x.Address.Group, y.Address.Group))
 	})
 	return list
 }
 
-func (s *Server) topicRoute(vhost, name string) (status.Group, bool) {
+func (s *Server) topicRoute(vhost, name string) (status.ShareGroup, bool) {
 	for _, g := range s.topicRoutes(vhost) {
 		if g.Spec.Route.Name == name {
 			return g, true
 		}
 	}
-	return status.Group{}, false
+	return status.ShareGroup{}, false
 }
 
 // getTopicRoute is GET /api/routes/{vhost}/{name}.
@@ -116,7 +116,7 @@ func getTopicRoute(c *call) error {
 	if !ok {
 		return errNotFound
 	}
-	return writeObject(c, c.describeRoute(&c.measure([]status.Group{r}, nil)[0]))
+	return writeObject(c, c.describeRoute(&c.measure([]status.ShareGroup{r}, nil)[0]))
 }
 
 // putTopicRoute is PUT /api/routes/{vhost}/{name}. The route gets the caller's permissions,

@@ -229,11 +229,11 @@ func (l *fakeClient) Unbind(_ context.Context, b kernel.Binding) error {
 	return nil
 }
 
-func (l *fakeClient) Address(name string) (kernel.GroupAddress, error) {
+func (l *fakeClient) Address(name string) (kernel.ShareGroupAddress, error) {
 	return kernel.QueueAddress("/", name), nil
 }
 
-func (l *fakeClient) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
+func (l *fakeClient) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(addr.Topic)

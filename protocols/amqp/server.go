@@ -177,8 +177,8 @@ type client interface {
 	Bind(ctx context.Context, b kernel.Binding) error
 	Unbind(ctx context.Context, b kernel.Binding) error
 
-	Address(name string) (kernel.GroupAddress, error)
-	Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error)
+	Address(name string) (kernel.ShareGroupAddress, error)
+	Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error)
 	Publisher(done kernel.Completion) publisher
 	CheckDestinations(list []kernel.Destination) error
 }
@@ -218,7 +218,7 @@ func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, e
 // brokerClient adapts a broker connection to client.
 type brokerClient struct{ *broker.Conn }
 
-func (c brokerClient) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
+func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
 	m, err := c.Conn.Join(ctx, addr, opt, to)
 	if err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ const (
 type ShareGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"` // kernel.TopicID
-	Group         []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"` // kernel.GroupAddress.Group
+	Group         []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"` // kernel.ShareGroupAddress.Group
 	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	Created       uint64                 `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"` // if set, a share group with another creation revision is not found
 	unknownFields protoimpl.UnknownFields

@@ -41,7 +41,7 @@ type fixture struct {
 	alone    bool         // the group has no other replicas
 
 	stop   func()
-	store  *store.Group
+	store  *store.Replica
 	host   *Host
 	leader *Leader
 	router *rpc.Router
@@ -140,8 +140,8 @@ func (f *fixture) start(revision uint64) {
 	})
 	f.mu.Unlock()
 	alone := f.alone
-	f.host.hasPeers = func(*store.Group) bool { return !alone }
-	f.host.hasLease = func(*store.Group) bool { return !f.lapsed.Load() }
+	f.host.hasPeers = func(*store.Replica) bool { return !alone }
+	f.host.hasLease = func(*store.Replica) bool { return !f.lapsed.Load() }
 	f.host.OnIdle(f.deleteIdle)
 	f.router = rpc.NewRouter("leader", peer{})
 	f.groups = datagroup.New(datagroup.Config{Router: f.router})
@@ -228,7 +228,7 @@ func (f *fixture) sync() {
 	must(f.t, err)
 }
 
-func (f *fixture) deleteIdle(_ context.Context, addr kernel.GroupAddress, created uint64, why Reason) error {
+func (f *fixture) deleteIdle(_ context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error {
 	f.mu.Lock()
 	f.idleness = append(f.idleness, why)
 	err := f.idleErr
@@ -238,7 +238,7 @@ func (f *fixture) deleteIdle(_ context.Context, addr kernel.GroupAddress, create
 	case addr.IsOwn():
 		f.apply(catalog.DropTopic{ID: topic.ID})
 	default:
-		f.apply(catalog.DropGroup{Topic: topic.ID, Group: addr.Group})
+		f.apply(catalog.DropShareGroup{Topic: topic.ID, Group: addr.Group})
 	}
 	return err
 }
@@ -271,16 +271,16 @@ func (f *fixture) declare(name string, q kernel.Queue) queue {
 		Partitions: 1, Retention: kernel.RetainUsed, Location: location, Queue: &q,
 	}
 	own := queue{f, topic, name}
-	f.apply(catalog.PutTopic{Topic: topic}, own.put(catalog.Group{Owner: true, FromStart: true}))
+	f.apply(catalog.PutTopic{Topic: topic}, own.put(catalog.ShareGroup{Owner: true, FromStart: true}))
 	return own
 }
 
 // sibling names another share group of the topic.
 func (q queue) sibling(name string) queue { return queue{q.f, q.topic, name} }
 
-func (q queue) put(g catalog.Group) catalog.Op {
-	g.Topic, g.Address = q.topic.ID, kernel.GroupAddress{Tenant: q.topic.Tenant, Group: q.name, Topic: q.topic.Name}
-	return catalog.PutGroup{Group: g}
+func (q queue) put(g catalog.ShareGroup) catalog.Op {
+	g.Topic, g.Address = q.topic.ID, kernel.ShareGroupAddress{Tenant: q.topic.Tenant, Group: q.name, Topic: q.topic.Name}
+	return catalog.PutShareGroup{Group: g}
 }
 
 func (q queue) ref() *datagrouppb.ShareGroup {

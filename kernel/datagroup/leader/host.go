@@ -50,7 +50,7 @@ type Host struct {
 
 	deletionLog zerolog.Logger // rate-limited
 
-	hasPeers, hasLease func(*store.Group) bool // tests replace them
+	hasPeers, hasLease func(*store.Replica) bool // tests replace them
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
 	revision atomic.Uint64
@@ -62,7 +62,7 @@ type Host struct {
 	onKV          []func(group uint32, index uint64, kvs []store.KV)
 	onDeadLetters func(*store.DeadLetterBatch)
 	onPut         []func(kernel.Location, []datagroup.KV) error
-	onIdle        func(ctx context.Context, addr kernel.GroupAddress, created uint64, why Reason) error
+	onIdle        func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error
 
 	mu       sync.Mutex // acquired before Leader.mu
 	leaders  map[kernel.Location]*Leader
@@ -79,7 +79,7 @@ func NewHost(cfg Config) *Host {
 		cfg.RejoinWait = 10 * time.Second
 	}
 	h := &Host{
-		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Group).HasLease,
+		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Replica).HasLease,
 		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -107,7 +107,7 @@ func (h *Host) OnPut(fn func(kernel.Location, []datagroup.KV) error) { h.onPut =
 // OnIdle sets the hook that deletes a share group from the catalog, unless it is missing or its
 // creation revision differs. The Reason says whether the hook may still keep it. After an error
 // other than CodePrecondition, the leader logs it and tries again.
-func (h *Host) OnIdle(fn func(ctx context.Context, addr kernel.GroupAddress, created uint64, why Reason) error) {
+func (h *Host) OnIdle(fn func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error) {
 	h.onIdle = fn
 }
 
@@ -127,7 +127,7 @@ func (h *Host) Close() {
 
 // Lead ends the leader of a data group, and starts one unless term is 0. It does not block. This
 // and the next three methods, and Yield, are callbacks of the node's replicas.
-func (h *Host) Lead(group uint32, store *store.Group, term uint64) {
+func (h *Host) Lead(group uint32, store *store.Replica, term uint64) {
 	h.lead(kernel.Location{Group: group}, store, term)
 }
 
@@ -182,7 +182,7 @@ func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg store.C
 	})
 }
 
-func (h *Host) lead(loc kernel.Location, store *store.Group, term uint64) {
+func (h *Host) lead(loc kernel.Location, store *store.Replica, term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if l := h.leaders[loc]; l != nil {

@@ -85,7 +85,7 @@ func (s *idleState) stopTimer() {
 }
 
 // mayBecomeIdle reports whether time or the loss of a holder can cause a share group's deletion.
-func mayBecomeIdle(topic *kernel.Topic, spec *catalog.Group, limits *kernel.Limits) bool {
+func mayBecomeIdle(topic *kernel.Topic, spec *catalog.ShareGroup, limits *kernel.Limits) bool {
 	return spec.Auto || !topic.ExpiresAt.IsZero() || limits != nil && limits.Expires > 0
 }
 
@@ -239,7 +239,7 @@ func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
 
 // mark sets a flag in the store with set, unless it is set already. It waits for as long as the
 // term lasts, because the leader must know the outcome.
-func (l *Leader) mark(g *shareGroup, flag store.Mark, set func(context.Context, store.GroupID, store.Mark) error) error {
+func (l *Leader) mark(g *shareGroup, flag store.Mark, set func(context.Context, store.ShareGroupID, store.Mark) error) error {
 	l.mu.Lock()
 	marked := g.marks&flag != 0
 	l.mu.Unlock()
@@ -290,7 +290,7 @@ func (l *Leader) closeIf(ctx context.Context, g *shareGroup, ifUnused, ifEmpty b
 
 // flushDeadLetters waits for the pending dead letters of a share group that is about to be
 // deleted, while the declaration that authorizes them still exists.
-func (l *Leader) flushDeadLetters(id store.GroupID, addr kernel.GroupAddress) {
+func (l *Leader) flushDeadLetters(id store.ShareGroupID, addr kernel.ShareGroupAddress) {
 	if limits, _ := l.store.Limits(id); !limits.DeadLetter {
 		return
 	}

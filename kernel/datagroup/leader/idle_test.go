@@ -117,7 +117,7 @@ func TestAutomaticGroups(t *testing.T) {
 	q := f.declare("q", kernel.Queue{})
 	held, unjoined, left := q.sibling("held"), q.sibling("unjoined"), q.sibling("left")
 	holder := catalog.PutHolder{Topic: q.topic.ID, Group: "held", Holder: "client"}
-	f.apply(held.put(catalog.Group{Auto: true}), holder, unjoined.put(catalog.Group{Auto: true}), left.put(catalog.Group{Auto: true}))
+	f.apply(held.put(catalog.ShareGroup{Auto: true}), holder, unjoined.put(catalog.ShareGroup{Auto: true}), left.put(catalog.ShareGroup{Auto: true}))
 
 	m, _ := left.consume(kernel.ConsumerOptions{})
 	m.Leave()

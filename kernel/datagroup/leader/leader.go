@@ -21,7 +21,7 @@ const electionWait = 2 * time.Second
 type Leader struct {
 	host     *Host
 	location kernel.Location
-	store    *store.Group
+	store    *store.Replica
 	term     uint64
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -37,13 +37,13 @@ type Leader struct {
 
 	mu sync.Mutex
 	reconciler
-	groups map[store.GroupID]*shareGroup
+	groups map[store.ShareGroupID]*shareGroup
 }
 
-func newLeader(h *Host, loc kernel.Location, replica *store.Group, term uint64) *Leader {
+func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64) *Leader {
 	l := &Leader{
 		host: h, location: loc, store: replica, term: term,
-		deletions: make(chan struct{}, maxDeletions), groups: make(map[store.GroupID]*shareGroup),
+		deletions: make(chan struct{}, maxDeletions), groups: make(map[store.ShareGroupID]*shareGroup),
 	}
 	l.ctx, l.cancel = context.WithCancel(h.ctx)
 	l.reconciler.init()
@@ -84,7 +84,7 @@ func (l *Leader) run() {
 
 // leads reports whether this node leads a group. After a leadership transfer it returns false
 // a moment before the term's context ends.
-func leads(store *store.Group) bool {
+func leads(store *store.Replica) bool {
 	raft := store.Raft()
 	if raft == nil {
 		return true
@@ -94,7 +94,7 @@ func leads(store *store.Group) bool {
 }
 
 // hasPeers reports whether another node can lead a group.
-func hasPeers(store *store.Group) bool {
+func hasPeers(store *store.Replica) bool {
 	raft := store.Raft()
 	return raft != nil && !raft.Alone()
 }
@@ -110,7 +110,7 @@ func (l *Leader) Term() uint64 { return l.term }
 
 // Store returns the replica. Only the leader may create, configure or drop its topics and share
 // groups.
-func (l *Leader) Store() *store.Group { return l.store }
+func (l *Leader) Store() *store.Replica { return l.store }
 
 // Put durably writes key-value state, all entries or none, unless the term has ended.
 func (l *Leader) Put(ctx context.Context, kvs []store.KV) error {
@@ -132,7 +132,7 @@ func (l *Leader) Partition(topic kernel.TopicID, index int32) (*store.Partition,
 
 // ShareGroup returns the store's ID of a share group in the node's view. It waits until the store
 // has it. Errors: CodeNotFound, CodeUnavailable.
-func (l *Leader) ShareGroup(topic kernel.TopicID, name string) (store.GroupID, error) {
+func (l *Leader) ShareGroup(topic kernel.TopicID, name string) (store.ShareGroupID, error) {
 	info, err := l.find(l.ctx, topic, name, l.host.cfg.View.Revision())
 	return info.ID, err
 }

@@ -96,7 +96,7 @@ func newest(p *store.Partition) (offset, timestamp int64, err error) {
 
 // ReadReplica is datagroup.ReadReplicas on this node's replicas. Committed data is immutable, so
 // a follower may serve it.
-func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group uint32) (*store.Group, bool)) bool {
+func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group uint32) (*store.Replica, bool)) bool {
 	return datagroup.ReadReplicas(ctx, r, func(loc kernel.Location) datagroup.LogSource {
 		if store, ok := replica(loc.Group); ok {
 			return replicaSource{store}
@@ -105,7 +105,7 @@ func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group u
 	})
 }
 
-type replicaSource struct{ store *store.Group }
+type replicaSource struct{ store *store.Replica }
 
 // OpenLog implements datagroup.LogSource.
 func (s replicaSource) OpenLog(_ context.Context, id datagroup.Partition, _ uint64) (datagroup.Log, int32, error) {

@@ -243,7 +243,7 @@ func TestReadReplica(t *testing.T) {
 	read := func(bytes int, parts ...datagroup.LogPart) (*datagroup.LogRead, bool) {
 		r := &datagroup.LogRead{MaxBytes: bytes, Parts: parts, Data: []byte("before")}
 		before := slices.Clone(r.Parts)
-		done := ReadReplica(soon(t), r, func(uint32) (*store.Group, bool) { return f.store, true })
+		done := ReadReplica(soon(t), r, func(uint32) (*store.Replica, bool) { return f.store, true })
 		if !done && (!slices.EqualFunc(r.Parts, before, func(a, b datagroup.LogPart) bool { return a.Offset == b.Offset && a.Bytes == b.Bytes && a.Err == nil }) ||
 			r.MaxBytes != bytes || string(r.Data) != "before") {
 			t.Errorf("it was not read and has changed: %+v", r)

@@ -52,7 +52,7 @@ type comparison struct {
 	batch   *store.Batch
 	needs   uint64 // highest revision of the stored state that the batch replaces
 	current bool   // the view has every command that an earlier leader saw and that still exists
-	dropped []store.GroupID
+	dropped []store.ShareGroupID
 	changed []string // share groups whose deletion may have to be scheduled
 }
 
@@ -138,9 +138,9 @@ func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 			note(op.Topic.ID, true, "")
 		case catalog.DropTopic:
 			note(op.ID, true, "")
-		case catalog.PutGroup:
+		case catalog.PutShareGroup:
 			note(op.Group.Topic, false, op.Group.Address.Group)
-		case catalog.DropGroup:
+		case catalog.DropShareGroup:
 			note(op.Topic, false, op.Group)
 		case catalog.PutHolder:
 			note(op.Topic, false, op.Group)
@@ -319,7 +319,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		return
 	}
 	// Creations precede drops, so that a new owner keeps the records that an old one held back.
-	state.GroupsOf(id, func(spec *catalog.Group) { l.compareGroup(revision, topic, spec.Address.Group, spec, c) })
+	state.GroupsOf(id, func(spec *catalog.ShareGroup) { l.compareGroup(revision, topic, spec.Address.Group, spec, c) })
 	for _, info := range l.store.GroupsOf(id) {
 		if _, ok := state.Group(id, info.Spec.Address.Group); !ok {
 			l.compareGroup(revision, topic, info.Spec.Address.Group, nil, c)
@@ -337,7 +337,7 @@ func missingPartitions(indexes []int32, stored store.TopicInfo) []int32 {
 }
 
 // compareGroup is compareTopic for a share group. spec is nil if the catalog does not have it.
-func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string, spec *catalog.Group, c *comparison) {
+func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string, spec *catalog.ShareGroup, c *comparison) {
 	info, exists := l.store.GroupByName(topic.ID, name)
 	if exists && (spec == nil || spec.Created != info.Revision) {
 		c.needs = max(c.needs, info.Revision)
@@ -350,7 +350,7 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 	limits := l.host.cfg.View.Limits(topic, spec)
 	switch {
 	case !exists:
-		c.batch.CreateGroup(store.GroupSpec{
+		c.batch.CreateGroup(store.ShareGroupSpec{
 			Address: spec.Address, Topic: topic.ID, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start, Limits: limits,
 		}, spec.Created)
 	case info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits):

@@ -78,11 +78,11 @@ func TestFailoverToAnyView(t *testing.T) {
 		own, other int64 // ready after the step's publish; -1 if the group does not exist
 	}{
 		{func(f *fixture) { q = f.declare("q", kernel.Queue{}); other = q.sibling("other") }, 1, -1},
-		{func(f *fixture) { f.apply(other.put(catalog.Group{})) }, 2, 1},
-		{func(f *fixture) { f.apply(other.put(catalog.Group{Owner: true})) }, 3, 2},
+		{func(f *fixture) { f.apply(other.put(catalog.ShareGroup{})) }, 2, 1},
+		{func(f *fixture) { f.apply(other.put(catalog.ShareGroup{Owner: true})) }, 3, 2},
 		{func(f *fixture) {
-			f.apply(catalog.DropGroup{Topic: q.topic.ID, Group: "other"})
-			f.apply(other.put(catalog.Group{Owner: true}))
+			f.apply(catalog.DropShareGroup{Topic: q.topic.ID, Group: "other"})
+			f.apply(other.put(catalog.ShareGroup{Owner: true}))
 		}, 4, 1},
 		{func(f *fixture) {
 			f.apply(catalog.DropTopic{ID: q.topic.ID})
@@ -139,7 +139,7 @@ func TestCatalogLosesCommands(t *testing.T) {
 	for range 10 {
 		f.declare(fmt.Sprint("lost", f.revision()), kernel.Queue{})
 	}
-	f.apply(other.put(catalog.Group{}), q.put(catalog.Group{FromStart: true}))
+	f.apply(other.put(catalog.ShareGroup{}), q.put(catalog.ShareGroup{FromStart: true}))
 	q.topic.Retention = kernel.RetainWeek
 	f.apply(catalog.PutTopic{Topic: q.topic})
 	f.sync()
@@ -148,7 +148,7 @@ func TestCatalogLosesCommands(t *testing.T) {
 	f.stop()
 	f.log = f.log[:kept+1]
 	f.start(kept)
-	f.apply(other.put(catalog.Group{}))
+	f.apply(other.put(catalog.ShareGroup{}))
 	f.sync()
 	q.wantReady(1)
 	other.wantReady(0)
@@ -193,7 +193,7 @@ func TestManyShareGroups(t *testing.T) {
 	big, small := f.declare("big", kernel.Queue{}), f.declare("small", kernel.Queue{})
 	ops := make([]catalog.Op, n)
 	for i := range ops {
-		ops[i] = big.sibling("$session/" + strconv.Itoa(i)).put(catalog.Group{Owner: true})
+		ops[i] = big.sibling("$session/" + strconv.Itoa(i)).put(catalog.ShareGroup{Owner: true})
 	}
 	f.apply(ops...)
 	f.sync()

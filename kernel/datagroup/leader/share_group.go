@@ -16,9 +16,9 @@ import (
 // shareGroup is the leader's state for a share group in its store. It exists only for those that
 // were used in this term or may become idle.
 type shareGroup struct {
-	id      store.GroupID
+	id      store.ShareGroupID
 	topic   kernel.TopicID
-	addr    kernel.GroupAddress
+	addr    kernel.ShareGroupAddress
 	created uint64
 	dropped chan struct{} // closed when the store has dropped it
 
@@ -36,15 +36,15 @@ type shareGroup struct {
 	idleState
 }
 
-func noQueue(addr kernel.GroupAddress) error {
+func noQueue(addr kernel.ShareGroupAddress) error {
 	name := metacache.QueueName(addr)
 	return kernel.Errorf(kernel.CodeNotFound, "queue", name, "no queue '%s' in vhost '%s'", name, addr.Tenant)
 }
 
 // find returns the stored form of a share group that existed at a catalog revision.
-func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (store.GroupInfo, error) {
+func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (store.ShareGroupInfo, error) {
 	if err := l.Sync(ctx, topic, revision); err != nil {
-		return store.GroupInfo{}, err
+		return store.ShareGroupInfo{}, err
 	}
 	info, ok := l.store.GroupByName(topic, name)
 	if !ok {
@@ -146,7 +146,7 @@ func (l *Leader) lockOpen(ctx context.Context, g *shareGroup) error {
 }
 
 // spec returns a share group and its topic in the view, or nil for both if it was deleted.
-func (l *Leader) spec(g *shareGroup) (*kernel.Topic, *catalog.Group) {
+func (l *Leader) spec(g *shareGroup) (*kernel.Topic, *catalog.ShareGroup) {
 	state := l.host.cfg.View.State()
 	if spec, ok := state.Group(g.topic, g.addr.Group); ok && spec.Created == g.created {
 		topic, _ := state.TopicByID(g.topic)
@@ -186,7 +186,7 @@ func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
 
 // ReplayStats returns the statistics of a stream's consumers in this term, which the store does
 // not count.
-func (l *Leader) ReplayStats(id store.GroupID) (consumers int, delivered, settled uint64) {
+func (l *Leader) ReplayStats(id store.ShareGroupID) (consumers int, delivered, settled uint64) {
 	l.mu.Lock()
 	g := l.groups[id]
 	l.mu.Unlock()
@@ -212,7 +212,7 @@ type ConsumerInfo struct {
 
 // Consumers lists the consumers of a share group in no particular order. It waits for the store's
 // shard once for each.
-func (l *Leader) Consumers(id store.GroupID) (list []ConsumerInfo) {
+func (l *Leader) Consumers(id store.ShareGroupID) (list []ConsumerInfo) {
 	var members []*member
 	var readers []*replayReader
 	l.mu.Lock()
@@ -251,7 +251,7 @@ const (
 
 // awaitAcks waits briefly until consumers hold no records.
 func (l *Leader) awaitAcks(ctx context.Context) {
-	var ids []store.GroupID
+	var ids []store.ShareGroupID
 	l.mu.Lock()
 	for id, g := range l.groups {
 		if len(g.members) > 0 {

@@ -24,7 +24,7 @@ func (c *choosy) Admit(records, bytes int) bool {
 // TestUnadmittedRecordsGoToOtherConsumers checks that records a consumer does not admit
 // keep their order and failure count, and that revoked credit is not used later.
 func TestUnadmittedRecordsGoToOtherConsumers(t *testing.T) {
-	parts := func(t *testing.T, g *Group) {
+	parts := func(t *testing.T, g *Replica) {
 		ps, id := queue(t, g, 1, 1, kernel.RetainDay)
 		set, done := g.Targets(ps[0]), newAnswers()
 		for n := range uint64(5) {
@@ -65,7 +65,7 @@ func (u *unwilling) Admit(records, bytes int) bool {
 // TestAcquireIsAdmitted checks that a record a pull consumer does not admit stays ready
 // and does not count as a failed delivery.
 func TestAcquireIsAdmitted(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		ps, id := queue(t, g, 1, 1, kernel.RetainDay)
 		done := newAnswers()
 		for n := range uint64(2) {

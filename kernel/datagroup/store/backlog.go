@@ -17,9 +17,9 @@ type Backlog struct {
 
 // Backlog measures a share group's backlog. It does not wait for the shard, but may read
 // one record per partition from disk.
-func (g *Group) Backlog(id GroupID) (b Backlog) {
-	sh := g.shareGroup(id)
-	ready, held, _, _, _ := g.Stats(id)
+func (rep *Replica) Backlog(id ShareGroupID) (b Backlog) {
+	sh := rep.shareGroup(id)
+	ready, held, _, _, _ := rep.Stats(id)
 	if sh == nil || ready+held == 0 {
 		return b
 	}
@@ -89,8 +89,8 @@ type Activity struct {
 }
 
 // Activity returns a share group's statistics since the process started. It is cheap.
-func (g *Group) Activity(id GroupID) Activity {
-	sh := g.shareGroup(id)
+func (rep *Replica) Activity(id ShareGroupID) Activity {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return Activity{}
 	}

@@ -16,7 +16,7 @@ import (
 
 // queueFlushes publishes one record and then requests flushes until the group is
 // behind. The caller prevents segments from being written.
-func queueFlushes(t *testing.T, g *Group, set *TargetSet) {
+func queueFlushes(t *testing.T, g *Replica, set *TargetSet) {
 	t.Helper()
 	publish(t, g, set, 0, 1)
 	for ctx := soon(t); !g.snapshots.Behind(); {

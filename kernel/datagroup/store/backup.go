@@ -31,7 +31,7 @@ type Backup struct {
 	// Missing names the segment files that a single node has already lost.
 	Missing []string
 
-	group *Group
+	group *Replica
 	hold  *snapshot.Hold
 }
 
@@ -45,39 +45,39 @@ type BackupFile struct {
 
 // Checkpoint requests an immediate flush and returns a log index that covers it and
 // everything confirmed before. It returns CodeUnavailable on a follower.
-func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
-	if _, err := g.do(ctx, fsm.FlushCommand()); err != nil {
+func (rep *Replica) Checkpoint(ctx context.Context) (uint64, error) {
+	if _, err := rep.do(ctx, fsm.FlushCommand()); err != nil {
 		return 0, err
 	}
-	return g.Raft().DispatchedIndex(), nil
+	return rep.Raft().DispatchedIndex(), nil
 }
 
 // Backup waits until the replica has applied and checkpointed the log up to index, and
 // protects the newest checkpoint. Errors: CodeUnavailable (segments missing),
 // CodePressure (no disk space).
-func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
-	if g.snapshots == nil {
+func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
+	if rep.snapshots == nil {
 		return nil, kernel.Errorf(kernel.CodeNotAllowed, "", "", "a volatile group has nothing to back up")
 	}
 	tick := time.NewTicker(backupPoll)
 	defer tick.Stop()
-	for g.Raft().AppliedIndex() < index {
+	for rep.Raft().AppliedIndex() < index {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
-	if err := g.awaitFlush(ctx); err != nil {
+	if err := rep.awaitFlush(ctx); err != nil {
 		return nil, err
 	}
-	h, err := g.snapshots.Hold()
+	h, err := rep.snapshots.Hold()
 	if err != nil {
 		return nil, err
 	}
 	meta := h.Checkpoint
-	b := &Backup{Checkpoint: meta, group: g, hold: h,
-		First: meta.Index + 1, Last: max(index, meta.Index, g.Raft().CommitIndex())}
+	b := &Backup{Checkpoint: meta, group: rep, hold: h,
+		First: meta.Index + 1, Last: max(index, meta.Index, rep.Raft().CommitIndex())}
 	if err := b.list(); err != nil {
 		b.Close()
 		return nil, err
@@ -96,7 +96,7 @@ func (b *Backup) list() error {
 	if err != nil {
 		return fmt.Errorf("store: backup: %w", err)
 	}
-	keys, sv, err := snapshot.Attached(b.group.keyed, meta, r)
+	keys, sv, err := snapshot.Attached(b.group.kv, meta, r)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("store: backup: checkpoint %s: %w", meta.ID(), err)
 	}

@@ -12,7 +12,7 @@ import (
 // share commits. They apply in order but not atomically, and all may be repeated. A revision is
 // that of the catalog from which a change was derived. A Batch is not safe for concurrent use.
 type Batch struct {
-	g        *Group
+	g        *Replica
 	term     uint64
 	commands []batchCommand
 	limited  []kernel.TopicID // topics whose limits change
@@ -26,7 +26,7 @@ type batchCommand struct {
 }
 
 // NewBatch returns an empty batch that fails unless this node leads in term.
-func (g *Group) NewBatch(term uint64) *Batch { return &Batch{g: g, term: term} }
+func (rep *Replica) NewBatch(term uint64) *Batch { return &Batch{g: rep, term: term} }
 
 func (b *Batch) add(body []byte, topics ...kernel.TopicID) {
 	b.commands = append(b.commands, batchCommand{body: body, topics: topics})
@@ -55,7 +55,7 @@ func (b *Batch) DropTopic(topic kernel.TopicID, revision uint64) {
 
 // CreateGroup creates a share group, unless its topic has one of that name. It may read the
 // log to resolve the start position.
-func (b *Batch) CreateGroup(spec GroupSpec, revision uint64) {
+func (b *Batch) CreateGroup(spec ShareGroupSpec, revision uint64) {
 	body, err := b.g.createCommand(spec, revision)
 	if err != nil {
 		b.err = err
@@ -68,7 +68,7 @@ func (b *Batch) CreateGroup(spec GroupSpec, revision uint64) {
 
 // Configure sets whether a share group is an owner, and its limits unless a higher revision
 // was applied. Excess records are dropped immediately; a new TTL applies only to later records.
-func (b *Batch) Configure(info GroupInfo, owner bool, l kernel.Limits, revision uint64) {
+func (b *Batch) Configure(info ShareGroupInfo, owner bool, l kernel.Limits, revision uint64) {
 	if err := checkLimits(&l); err != nil {
 		b.err = err
 		return
@@ -80,8 +80,10 @@ func (b *Batch) Configure(info GroupInfo, owner bool, l kernel.Limits, revision 
 	b.limited = append(b.limited, info.Spec.Topic)
 }
 
-// DropGroup removes a share group. Its consumers get Ended.
-func (b *Batch) DropGroup(id GroupID, revision uint64) { b.add(fsm.DropGroupCommand(id, revision)) }
+// DropShareGroup removes a share group. Its consumers get Ended.
+func (b *Batch) DropGroup(id ShareGroupID, revision uint64) {
+	b.add(fsm.DropGroupCommand(id, revision))
+}
 
 // Commit proposes the changes. It returns when they are applied and new limits are enforced,
 // with the first error if any change failed.
@@ -117,13 +119,13 @@ func (b *Batch) Commit(ctx context.Context) error {
 
 // createCommand encodes a group creation. The leader resolves the start position, so
 // replicas apply plain offsets.
-func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
+func (rep *Replica) createCommand(spec ShareGroupSpec, revision uint64) ([]byte, error) {
 	if spec.Limits != nil {
 		if err := checkLimits(spec.Limits); err != nil {
 			return nil, err
 		}
 	}
-	t := g.topic(spec.Topic)
+	t := rep.topic(spec.Topic)
 	switch kind := spec.Start.Kind; {
 	case kind == kernel.AtStart, kind == kernel.AtEnd: // the state machine resolves these exactly
 		spec.FromStart, spec.Start.Kind = kind == kernel.AtStart, 0
@@ -136,7 +138,7 @@ func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
 		}
 		return fsm.CreateLimitedCommand(spec, revision), nil
 	}
-	offsets, err := g.positions(t, spec.Start)
+	offsets, err := rep.positions(t, spec.Start)
 	if err != nil {
 		return nil, err
 	}

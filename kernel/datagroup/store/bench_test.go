@@ -42,7 +42,7 @@ func (c *counter) Deliver(batch []kernel.Delivery) {
 	}
 }
 
-func benchmark(b *testing.B, g *Group, publishers, window int) {
+func benchmark(b *testing.B, g *Replica, publishers, window int) {
 	parts, id := queue(b, g, 1, 1, kernel.RetainUsed)
 	set := g.Targets(parts...)
 	consumer := &counter{want: int64(b.N), reached: make(chan struct{}, 1)}
@@ -103,7 +103,7 @@ func BenchmarkManyQueues(b *testing.B) {
 		id := kernel.TopicID{0: byte(i >> 8), 1: byte(i), 2: 1}
 		parts, err := g.CreatePartitions(soon(b), id, []PartitionSpec{{Retention: kernel.RetainDay}}, 1)
 		must(b, err)
-		gid := group(b, g, GroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
+		gid := group(b, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
 		c := &counter{want: 1 << 62}
 		c.member = join(b, g, gid, kernel.ConsumerOptions{}, c)
 		c.member.Credit(100)
@@ -134,7 +134,7 @@ func BenchmarkIdleQueue(b *testing.B) {
 		id := kernel.TopicID{0: byte(i >> 16), 1: byte(i >> 8), 2: byte(i), 3: 1}
 		_, err := g.CreatePartitions(soon(b), id, []PartitionSpec{{Retention: kernel.RetainDay}}, 1)
 		must(b, err)
-		group(b, g, GroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
+		group(b, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
 	}
 	b.StopTimer()
 	runtime.GC()

@@ -28,21 +28,21 @@ const checksumTries = 10
 // Checksum reads a partition from begin to end, and returns the checksums of it and
 // of its share groups' windows, all as of one place in the log. Errors as for
 // Partition.Read; CodeUnavailable if the group has stopped.
-func (g *Group) Checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
+func (rep *Replica) Checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
 	for range checksumTries {
-		if c, err = g.checksum(ctx, id); kernel.CodeOf(err) != kernel.CodeOutOfRange {
+		if c, err = rep.checksum(ctx, id); kernel.CodeOf(err) != kernel.CodeOutOfRange {
 			break
 		}
 	}
 	return c, err
 }
 
-func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
-	part, err := g.Partition(id)
+func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, err error) {
+	part, err := rep.Partition(id)
 	if err != nil {
 		return c, err
 	}
-	p, m := part.p, g.fsm
+	p, m := part.p, rep.fsm
 	windows := make(chan uint64, 1)
 	m.Lock()
 	c.Index, c.Start, c.End = m.Index(), p.Log.Start(), p.Log.End()
@@ -76,22 +76,22 @@ func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err e
 
 // StateChecksum returns the checksums of the tables with the keyed state, and of all
 // windows, as of one place in the log.
-func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
-	m := g.fsm
+func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
+	m := rep.fsm
 	keys := make(chan uint64, 1)
-	sums := make([]chan uint64, len(g.shards))
-	parts := make([][]snapshot.Window, len(g.shards))
+	sums := make([]chan uint64, len(rep.shards))
+	parts := make([][]snapshot.Window, len(rep.shards))
 	m.Lock()
 	c.Index = m.Index()
 	tables := m.Snapshot().AppendTo(nil)
-	for i, s := range g.shards {
+	for i, s := range rep.shards {
 		sums[i] = make(chan uint64, 1)
 		s.ask(func() {
 			parts[i] = s.durable()
 			sums[i] <- 0
 		})
 	}
-	g.out.box.post(task{call: func() { keys <- g.keyed.Sum() }})
+	rep.out.box.post(task{call: func() { keys <- rep.kv.Sum() }})
 	m.Unlock()
 	for _, ch := range sums {
 		if _, err := receive(ctx, ch); err != nil {

@@ -123,8 +123,8 @@ func (c *churn) draw() []byte {
 	c.groups++
 	name, owner := fmt.Sprint("g", c.groups), h.rng.Intn(2) == 0
 	c.then[n].groups[name] = owner
-	return fsm.CreateGroupCommand(GroupSpec{
-		Topic: churnID(n), Address: kernel.GroupAddress{Tenant: "/", Group: name}, Owner: owner, FromStart: true,
+	return fsm.CreateGroupCommand(ShareGroupSpec{
+		Topic: churnID(n), Address: kernel.ShareGroupAddress{Tenant: "/", Group: name}, Owner: owner, FromStart: true,
 	}, c.revision)
 }
 
@@ -148,10 +148,10 @@ func (c *churn) changeGroup(n int) []byte {
 		case !ok:
 		case c.h.rng.Intn(2) == 0:
 			delete(groups, name)
-			return fsm.DropGroupCommand(GroupID(id), c.revision)
+			return fsm.DropGroupCommand(ShareGroupID(id), c.revision)
 		default:
 			groups[name] = !groups[name]
-			return fsm.SetOwnerCommand(GroupID(id), groups[name])
+			return fsm.SetOwnerCommand(ShareGroupID(id), groups[name])
 		}
 	}
 	return nil

@@ -24,13 +24,13 @@ type task struct {
 // completions and sends command results. It runs on one goroutine, and implements
 // fsm.Completer.
 type completer struct {
-	box    mailbox[task]
-	write  func([]kvstate.Write) error // keyed writes of entries, in their order
-	landed func([]*proposal)
-	failed func(error)
-	commit prometheus.Observer
-	clock  clock
-	manual bool // callers step it themselves, as in tests
+	box         mailbox[task]
+	write       func([]kvstate.Write) error // keyed writes of entries, in their order
+	onCompleted func([]*proposal)
+	failed      func(error)
+	commit      prometheus.Observer
+	clock       clock
+	manual      bool // callers step it themselves, as in tests
 
 	added []task // from the state machine, until Post; guarded by its lock
 
@@ -48,8 +48,8 @@ func newCompleter(c clock, h prometheus.Observer) *completer {
 	return &completer{box: newMailbox[task](), clock: c, commit: h, marked: make(map[kernel.Completion]struct{})}
 }
 
-func (c *completer) post(flights ...*proposal) {
-	for _, f := range flights {
+func (c *completer) post(proposals ...*proposal) {
+	for _, f := range proposals {
 		c.box.post(task{proposal: f})
 	}
 }
@@ -81,20 +81,20 @@ func (c *completer) Run(fn func() error) error {
 
 // step processes all queued tasks and reports whether there were any.
 func (c *completer) step() bool {
-	errands := c.box.take()
-	if len(errands) == 0 {
-		c.box.recycle(errands)
+	tasks := c.box.take()
+	if len(tasks) == 0 {
+		c.box.recycle(tasks)
 		return false
 	}
 	now := c.clock.mono()
-	for i := 0; i < len(errands); {
-		if call := errands[i].call; call != nil {
+	for i := 0; i < len(tasks); {
+		if call := tasks[i].call; call != nil {
 			call()
 			i++
 			continue
 		}
-		n, err := c.writeKeyed(errands[i:])
-		for _, e := range errands[i : i+n] {
+		n, err := c.writeKeyed(tasks[i:])
+		for _, e := range tasks[i : i+n] {
 			if err != nil && len(e.proposal.Puts) > 0 {
 				e.proposal.Err = err
 			}
@@ -109,10 +109,10 @@ func (c *completer) step() bool {
 	clear(c.flush)
 	c.flush = c.flush[:0]
 	clear(c.marked)
-	c.landed(c.done)
+	c.onCompleted(c.done)
 	clear(c.done)
 	c.done = c.done[:0]
-	c.box.recycle(errands)
+	c.box.recycle(tasks)
 	return true
 }
 

@@ -119,13 +119,13 @@ func (l Limits) withDefaults() Limits {
 }
 
 // held refuses publishes for reasons outside the group.
-func (g *Group) held() error {
-	if g.cfg.Hold == nil {
+func (rep *Replica) held() error {
+	if rep.cfg.Hold == nil {
 		return nil
 	}
-	err := g.cfg.Hold()
+	err := rep.cfg.Hold()
 	if err != nil {
-		g.metrics.Refused.Add(1)
+		rep.metrics.Refused.Add(1)
 	}
 	return err
 }

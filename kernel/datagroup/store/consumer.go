@@ -40,12 +40,12 @@ type Consumer struct {
 
 	// mu guards requests that the shard has not seen. Negative credit was withdrawn after
 	// the group had already used it.
-	mu     sync.Mutex
-	credit int
-	acks   []ack
-	spare  []ack
-	pins   []qos2Request
-	queued bool // in the shard's mailbox
+	mu           sync.Mutex
+	credit       int
+	acks         []ack
+	spare        []ack
+	qos2Requests []qos2Request
+	queued       bool // in the shard's mailbox
 
 	leaving sync.Once
 }
@@ -106,14 +106,14 @@ func (a *ack) continues(o kernel.Outcome, partition int32, first int64) bool {
 }
 
 // fetch takes the queued requests. The acks are valid until the next fetch.
-func (m *Consumer) fetch() (credit int, acks []ack, pins []qos2Request) {
+func (m *Consumer) fetch() (credit int, acks []ack, qos2Requests []qos2Request) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	credit, acks, pins = m.credit, m.acks, m.pins
-	m.pins = nil
+	credit, acks, qos2Requests = m.credit, m.acks, m.qos2Requests
+	m.qos2Requests = nil
 	m.acks, m.spare = m.spare[:0], m.acks
 	m.credit, m.queued = 0, false
-	return credit, acks, pins
+	return credit, acks, qos2Requests
 }
 
 // addDebt records that n of the withdrawn credit was already used.

@@ -15,7 +15,7 @@ type pooled struct {
 	pool *kernel.SharedPrefetch
 }
 
-func joinPool(t *testing.T, g *Group, n byte, records uint64, pool *kernel.SharedPrefetch, credit int) (*pooled, *TargetSet) {
+func joinPool(t *testing.T, g *Replica, n byte, records uint64, pool *kernel.SharedPrefetch, credit int) (*pooled, *TargetSet) {
 	t.Helper()
 	parts, id := queue(t, g, n, 1, kernel.RetainDay)
 	set := g.Targets(parts[0])
@@ -73,7 +73,7 @@ func together(t *testing.T, n int, consumers ...*pooled) {
 // TestSharedPrefetchIsExact checks that consumers fill the shared limit without
 // exceeding it and that an idle consumer reserves none of it.
 func TestSharedPrefetchIsExact(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		pool := kernel.NewSharedPrefetch(3)
 		idle, set := joinPool(t, g, 1, 0, pool, 100)
 		busy, _ := joinPool(t, g, 2, 20, pool, 5)
@@ -124,7 +124,7 @@ func TestSharedPrefetchIsFair(t *testing.T) {
 // TestSharedPrefetchSetLater applies the limit to a consumer that already has unacked
 // deliveries.
 func TestSharedPrefetchSetLater(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		a, _ := joinPool(t, g, 1, 10, nil, 4)
 		a.exactly(t, 4)
 		pool := kernel.NewSharedPrefetch(5)
@@ -140,7 +140,7 @@ func TestSharedPrefetchSetLater(t *testing.T) {
 // TestSharedPrefetchSkipsEndedConsumers checks that a waiting consumer that leaves,
 // stops or loses its group does not block the others.
 func TestSharedPrefetchSkipsEndedConsumers(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		pool := kernel.NewSharedPrefetch(1)
 		pool.Add(1)
 		var gone []*pooled
@@ -166,7 +166,7 @@ func TestSharedPrefetchSkipsEndedConsumers(t *testing.T) {
 // several groups deliver concurrently.
 func TestSharedPrefetchUnderLoad(t *testing.T) {
 	const queues, each, limit = 4, 500, 7
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		pool := kernel.NewSharedPrefetch(limit)
 		var out, most atomic.Int64
 		var wg sync.WaitGroup

@@ -13,7 +13,7 @@ import (
 
 // fillSegments publishes until the log has the given number of segments and returns the number
 // of records published.
-func fillSegments(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64) {
+func fillSegments(t *testing.T, g *Replica, set *TargetSet, segments int) (count uint64) {
 	t.Helper()
 	for len(g.fsm.Log().Segments()) < segments {
 		publish(t, g, set, count, count+10)
@@ -93,7 +93,7 @@ func TestLostSegment(t *testing.T) {
 
 // lostRange reads a partition like a Kafka consumer and returns the range of corrupt
 // offsets.
-func lostRange(t *testing.T, g *Group, id PartitionID) (first, last int64) {
+func lostRange(t *testing.T, g *Replica, id PartitionID) (first, last int64) {
 	t.Helper()
 	p, err := g.Partition(id)
 	must(t, err)

@@ -22,7 +22,7 @@ func large(n uint64) *kernel.Record {
 // TestCreditRevokedDuringDelivery checks that credit revoked from within Deliver takes
 // effect before the next batch and that other consumers get the remaining records.
 func TestCreditRevokedDuringDelivery(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		set, done := g.Targets(parts[0]), newAnswers()
 		for n := range uint64(8) {
@@ -58,7 +58,7 @@ func TestCreditRevokedDuringDelivery(t *testing.T) {
 
 // TestCreditRevokedAfterUse checks that revoking spent credit reduces later grants.
 func TestCreditRevokedAfterUse(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 20)
 		a := newSink()
@@ -83,10 +83,10 @@ func TestCreditRevokedAfterUse(t *testing.T) {
 // TestCreditRevokedByOtherConsumer has a delivery in one share group revoke the credit
 // of a consumer in another. The second group's record must not be marked as delivered.
 func TestCreditRevokedByOtherConsumer(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, own := queue(t, g, 1, 1, kernel.RetainDay)
-		further := group(t, g, GroupSpec{
-			Address: kernel.GroupAddress{Tenant: "/", Group: "g", Topic: "q1"}, Topic: topicN(1), FromStart: true,
+		further := group(t, g, ShareGroupSpec{
+			Address: kernel.ShareGroupAddress{Tenant: "/", Group: "g", Topic: "q1"}, Topic: topicN(1), FromStart: true,
 		})
 		sinks := []*sink{newSink(), newSink()}
 		consumers := []*Consumer{join(t, g, own, kernel.ConsumerOptions{}, sinks[0]), join(t, g, further, kernel.ConsumerOptions{}, sinks[1])}

@@ -35,7 +35,7 @@ type DeadLetter struct {
 // DeadLetterBatch holds dead letters of one group. Each original is archived only after
 // its copy is stored, so a crash in between repeats it.
 type DeadLetterBatch struct {
-	Address kernel.GroupAddress
+	Address kernel.ShareGroupAddress
 	Limits  kernel.Limits
 	Letters []DeadLetter
 	// Last means that the group is being deleted, so there is no retry.
@@ -147,7 +147,7 @@ func (s *shard) sendDeadLetters(sh *shareGroup) {
 	})
 	b.Limits, b.Last = sh.limits, len(sh.deadLetterWaiters) > 0
 	sh.deadLetterBatch = b
-	if !s.under.box.post(b) {
+	if !s.deadLetters.box.post(b) {
 		sh.deadLetterBatch = nil
 	}
 }
@@ -261,21 +261,21 @@ func (s *shard) retryDeadLetters() {
 
 // deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.
 // It drops the record if too many are in flight.
-func (g *Group) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
-	limits, ok := g.Limits(sh.ID)
+func (rep *Replica) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
+	limits, ok := rep.Limits(sh.ID)
 	if !ok || !limits.DeadLetter {
 		return
 	}
-	if g.under.refused.Add(1) > maxRefused {
-		g.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.Address().DiscardSource())
-		g.under.refused.Add(-1)
+	if rep.deadLetters.refused.Add(1) > maxRefused {
+		rep.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.Address().DiscardSource())
+		rep.deadLetters.refused.Add(-1)
 		return
 	}
-	b := newDeadLetterBatch(sh, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { g.under.refused.Add(-1) })
+	b := newDeadLetterBatch(sh, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { rep.deadLetters.refused.Add(-1) })
 	b.Limits = limits
 	b.Refused = true
-	if !g.under.box.post(b) {
-		g.under.refused.Add(-1)
+	if !rep.deadLetters.box.post(b) {
+		rep.deadLetters.refused.Add(-1)
 	}
 }
 
@@ -356,8 +356,8 @@ func (sh *shareGroup) deadLetterCapacity() int64 {
 // FlushDeadLetters waits for a group's pending dead letters before its deletion,
 // dropping those that no queue accepts. Held ones stay in the queue. It returns the number of the
 // others that are still pending when ctx ends, which is 0 for a missing group or on a follower.
-func (g *Group) FlushDeadLetters(ctx context.Context, id GroupID) (left int64) {
-	sh := g.shareGroup(id)
+func (rep *Replica) FlushDeadLetters(ctx context.Context, id ShareGroupID) (left int64) {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return 0
 	}

@@ -16,8 +16,8 @@ const deleteRecordsTries = 3
 // start. A negative offset stands for the end. The start never moves back. Errors:
 // CodeNotFound, CodeOutOfRange (beyond the end), CodePrecondition (an owner group has not
 // settled the records), CodeUnavailable.
-func (g *Group) DeleteRecords(ctx context.Context, id PartitionID, offset int64) (start int64, err error) {
-	part, err := g.Partition(id)
+func (rep *Replica) DeleteRecords(ctx context.Context, id PartitionID, offset int64) (start int64, err error) {
+	part, err := rep.Partition(id)
 	if err != nil {
 		return 0, err
 	}
@@ -33,7 +33,7 @@ func (g *Group) DeleteRecords(ctx context.Context, id PartitionID, offset int64)
 		}
 		err = errStopped
 		s.call(func() { err = s.deleteRecords(p, offset) })
-		if _, failed := g.do(ctx, fsm.BarrierCommand()); failed != nil { // ordered after the trim and pending acks
+		if _, failed := rep.do(ctx, fsm.BarrierCommand()); failed != nil { // ordered after the trim and pending acks
 			return 0, failed
 		}
 		if err == nil {

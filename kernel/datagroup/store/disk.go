@@ -125,4 +125,4 @@ func (d *disk) refuses() bool {
 
 // Disk returns the free bytes at the last check and the alarm threshold, or zeros if
 // unknown.
-func (g *Group) Disk() (free, floor int64) { return g.disk.freeBytes.Load(), g.disk.floor }
+func (rep *Replica) Disk() (free, floor int64) { return rep.disk.freeBytes.Load(), rep.disk.floor }

@@ -15,7 +15,7 @@ import (
 )
 
 // consume receives and acks n records of a share group.
-func consume(t *testing.T, g *Group, id GroupID, n int) {
+func consume(t *testing.T, g *Replica, id ShareGroupID, n int) {
 	t.Helper()
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
@@ -26,7 +26,7 @@ func consume(t *testing.T, g *Group, id GroupID, n int) {
 
 // offer is like publish but stops at the first backpressure error. It returns the next
 // record number.
-func offer(t *testing.T, g *Group, set *TargetSet, from, to uint64) uint64 {
+func offer(t *testing.T, g *Replica, set *TargetSet, from, to uint64) uint64 {
 	t.Helper()
 	a, next := newAnswers(), from
 	for ; next < to; next++ {
@@ -42,7 +42,7 @@ func offer(t *testing.T, g *Group, set *TargetSet, from, to uint64) uint64 {
 }
 
 // publishPatiently is like publish but retries on backpressure.
-func publishPatiently(t *testing.T, g *Group, set *TargetSet, from, to uint64) {
+func publishPatiently(t *testing.T, g *Replica, set *TargetSet, from, to uint64) {
 	t.Helper()
 	for ctx := soon(t); from < to; {
 		from = offer(t, g, set, from, to)

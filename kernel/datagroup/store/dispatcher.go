@@ -36,7 +36,7 @@ func (d *dispatcher) NewPartition(t *fsm.Topic, spec PartitionSpec) *fsm.Partiti
 	return &p.Partition
 }
 
-func (d *dispatcher) NewShareGroup(t *fsm.Topic, spec GroupSpec) *fsm.ShareGroup {
+func (d *dispatcher) NewShareGroup(t *fsm.Topic, spec ShareGroupSpec) *fsm.ShareGroup {
 	sh := &shareGroup{topic: topicOf(t), owner: spec.Owner}
 	sh.Dispatch = sh
 	sh.stat.seen.Store(-1)

@@ -1,5 +1,5 @@
-// Package store is the replicated message store. A Group, or data group, is one Raft log
-// with its partitions, share groups and KV state.
+// Package store is the replicated message store. A Replica is one node's copy of a data group:
+// a Raft log with its partitions, share groups and KV state.
 //
 // A publish goes from Append through the proposer and the log to the state machine, the
 // shards and the completer. Each is a single-threaded step function:

@@ -27,16 +27,16 @@ type drivers struct {
 	stopped bool
 }
 
-func (d *drivers) start(g *Group) {
+func (d *drivers) start(g *Replica) {
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.settle = make(chan struct{}, 1)
 	d.started = true
 	g.prop.delay = func() { signal(d.settle) }
-	g.keyed.Pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
+	g.kv.Pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
 	for _, s := range g.shards {
 		d.wg.Go(func() { d.shard(s) })
 	}
-	d.run(g.under.box.wake, g.under.step)
+	d.run(g.deadLetters.box.wake, g.deadLetters.step)
 	d.run(g.out.box.wake, g.out.step)
 	d.wg.Go(func() { d.time(g) })
 	if g.snapshots != nil {
@@ -93,7 +93,7 @@ func (d *drivers) shard(s *shard) {
 }
 
 // time drives the settlement delay and the one-second tick.
-func (d *drivers) time(g *Group) {
+func (d *drivers) time(g *Replica) {
 	tick := beat.NewTicker(tickEvery)
 	defer tick.Stop()
 	delay := time.NewTimer(time.Hour)
@@ -168,7 +168,7 @@ const (
 )
 
 // pause waits a moment; it returns false when the group stops.
-func (d *drivers) pause(g *Group, err error, tries int) bool {
+func (d *drivers) pause(g *Replica, err error, tries int) bool {
 	if tries%keyedComplain == 0 {
 		g.cfg.Logger.Error().Err(err).Uint32("data_group", g.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
 	}
@@ -198,14 +198,14 @@ func (d *drivers) spawn(fn func()) {
 
 // stop ends the goroutines after the log has closed. In-flight proposals are answered,
 // consumers ended and mailboxes closed.
-func (d *drivers) stop(g *Group) {
+func (d *drivers) stop(g *Replica) {
 	g.prop.abandon()
 	for _, s := range g.shards {
 		s.ask(func() { s.stepDown(errStopped) })
 		s.box.close()
 	}
 	g.out.box.close()
-	g.under.box.close()
+	g.deadLetters.box.close()
 	d.mu.Lock()
 	d.stopped = true
 	d.mu.Unlock()
@@ -216,24 +216,24 @@ func (d *drivers) stop(g *Group) {
 }
 
 // tick is called once a second.
-func (g *Group) tick() {
-	g.prop.tick()
-	g.checkMembership()
-	g.disk.check()
-	if g.snapshots != nil {
-		g.budget.update(g.fsm.Log().Segments(), g.shards)
+func (rep *Replica) tick() {
+	rep.prop.tick()
+	rep.checkMembership()
+	rep.disk.check()
+	if rep.snapshots != nil {
+		rep.budget.update(rep.fsm.Log().Segments(), rep.shards)
 	}
 	switch {
-	case g.spiller != nil:
-		signal(g.spiller.wake)
-	case g.snapshots == nil || g.leading.Load() == 0:
-	case g.disk.low.Load() && g.snapshots.Wasteful():
-		g.snapshots.ProposeFlush()
+	case rep.spiller != nil:
+		signal(rep.spiller.wake)
+	case rep.snapshots == nil || rep.leading.Load() == 0:
+	case rep.disk.low.Load() && rep.snapshots.Wasteful():
+		rep.snapshots.ProposeFlush()
 	default:
-		g.snapshots.Reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
-		signal(g.compactor.wake)
+		rep.snapshots.Reclaim(rep.clock.mono(), rep.disk.freeBytes.Load(), rep.disk.floor)
+		signal(rep.compactor.wake)
 	}
-	for _, s := range g.shards {
+	for _, s := range rep.shards {
 		s.ask(s.tick)
 	}
 }

@@ -29,7 +29,7 @@ func spoil(t *testing.T, fs vfs.FS, name string) {
 
 // loaded returns a stopped node with a queue, KV state and at least the given number of
 // checkpoints.
-func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, records int, keys map[string]string) {
+func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id ShareGroupID, records int, keys map[string]string) {
 	n = newNode(t, fs, "data")
 	n.limits.FlushBytes, n.keep = 8<<10, 1
 	g := n.open()
@@ -59,7 +59,7 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, r
 	return n, id, records, keys
 }
 
-func sameKeys(t *testing.T, g *Group, want map[string]string) {
+func sameKeys(t *testing.T, g *Replica, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
 	must(t, g.Iterate(nil, func(key, value []byte) error {
@@ -155,9 +155,9 @@ func TestKVDeltas(t *testing.T) {
 		for g.Metrics().Checkpoints.Load() == made {
 			must(t, g.Put(soon(t), nil))
 		}
-		g.keyed.Mu.Lock()
-		defer g.keyed.Mu.Unlock()
-		return g.keyed.Chain
+		g.kv.Mu.Lock()
+		defer g.kv.Mu.Unlock()
+		return g.kv.Chain
 	}
 	base := checkpoint()
 	if len(base) != 1 || base[0].Kind != keyfile.Base || base[0].Size < keys*size {

@@ -10,18 +10,18 @@ import (
 )
 
 // newSnapshotWriter connects a snapshot writer to the group.
-func (g *Group) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files) *snapshot.Writer {
+func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files) *snapshot.Writer {
 	return snapshot.NewWriter(snapshot.Config{
-		Machine: g.fsm, Store: store, Keys: g.keyed, Fetcher: g.fetcher, FlushBytes: g.limits.FlushBytes,
-		Metrics: &g.metrics.snapshotMetrics, Logger: g.cfg.Logger,
-		Now: g.clock.mono, Alone: g.alone, Sending: g.sent.Any, CheckDisk: g.disk.check,
-		ProposeFlush: g.prop.RequestFlush,
+		Machine: rep.fsm, Store: store, Keys: rep.kv, Fetcher: rep.fetcher, FlushBytes: rep.limits.FlushBytes,
+		Metrics: &rep.metrics.snapshotMetrics, Logger: rep.cfg.Logger,
+		Now: rep.clock.mono, Alone: rep.alone, Sending: rep.sent.Any, CheckDisk: rep.disk.check,
+		ProposeFlush: rep.prop.RequestFlush,
 		ProposeMerge: func(segments []uint64) error {
-			_, err := g.prop.command(fsm.MergeCommand(segments))
+			_, err := rep.prop.command(fsm.MergeCommand(segments))
 			return err
 		},
-		CompactFailed: g.compactor.failed,
-		CompactEnded:  func() { signal(g.compactor.wake) },
+		CompactFailed: rep.compactor.failed,
+		CompactEnded:  func() { signal(rep.compactor.wake) },
 	}, kept)
 }
 
@@ -41,37 +41,37 @@ const (
 
 // finalFlush writes a checkpoint at shutdown to shorten the next start. Durability does
 // not depend on it.
-func (g *Group) finalFlush() {
-	s := g.snapshots
-	if s == nil || !g.drivers.started || g.leading.Load() == 0 || g.disk.low.Load() || s.Full() || s.Behind() {
+func (rep *Replica) finalFlush() {
+	s := rep.snapshots
+	if s == nil || !rep.drivers.started || rep.leading.Load() == 0 || rep.disk.low.Load() || s.Full() || s.Behind() {
 		return
 	}
-	if g.fsm.Unflushed() < finalFlushBytes && !s.Pending() {
+	if rep.fsm.Unflushed() < finalFlushBytes && !s.Pending() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), finalFlushWait)
 	defer cancel()
-	_, err := g.do(ctx, fsm.FlushCommand())
+	_, err := rep.do(ctx, fsm.FlushCommand())
 	if err == nil {
-		err = g.awaitFlush(ctx)
+		err = rep.awaitFlush(ctx)
 	}
 	if err != nil {
-		g.cfg.Logger.Warn().Err(err).Uint32("data_group", g.cfg.ID).Msg("failed to write a checkpoint at shutdown; the next start will take longer")
+		rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write a checkpoint at shutdown; the next start will take longer")
 	}
 }
 
 // awaitFlush waits until all applied flushes have their checkpoints or have failed.
-func (g *Group) awaitFlush(ctx context.Context) error {
-	for _, s := range g.shards {
+func (rep *Replica) awaitFlush(ctx context.Context) error {
+	for _, s := range rep.shards {
 		s.call(func() {}) // each shard adds its part first
 	}
-	if err := g.out.Run(func() error { return nil }); err != nil {
+	if err := rep.out.Run(func() error { return nil }); err != nil {
 		return err
 	}
-	if err := g.snapshots.Wait(ctx); err != nil {
+	if err := rep.snapshots.Wait(ctx); err != nil {
 		return err
 	}
-	if g.snapshots.Full() {
+	if rep.snapshots.Full() {
 		return errLowDisk
 	}
 	return nil

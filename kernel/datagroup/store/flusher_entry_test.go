@@ -10,7 +10,7 @@ import (
 )
 
 // inOneEntry runs calls so that their commands are logged in one entry, in order.
-func inOneEntry(t *testing.T, g *Group, calls ...func()) {
+func inOneEntry(t *testing.T, g *Replica, calls ...func()) {
 	t.Helper()
 	g.prop.sendMu.Lock()
 	done := make(chan struct{})
@@ -77,7 +77,7 @@ func TestFlushIncludesEntireEntry(t *testing.T) {
 }
 
 // awaitCheckpoint waits until one checkpoint has been written.
-func awaitCheckpoint(t *testing.T, g *Group) {
+func awaitCheckpoint(t *testing.T, g *Replica) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()

@@ -53,7 +53,7 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	holds(t, g, id, 100, value) // the last acks were not committed
 }
 
-func holds(t *testing.T, g *Group, id GroupID, want int64, value []byte) {
+func holds(t *testing.T, g *Replica, id ShareGroupID, want int64, value []byte) {
 	t.Helper()
 	if ready, _, _, _, _ := g.Stats(id); ready != want {
 		t.Errorf("%d ready, want %d", ready, want)

@@ -43,13 +43,13 @@ func TestKVWriteFails(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))
-	_, err := g.keyed.Save(1)
+	_, err := g.kv.Save(1)
 	must(t, err)
 	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown) // exceeds the store's value limit
-	if _, err := g.keyed.Save(2); err == nil {
+	if _, err := g.kv.Save(2); err == nil {
 		t.Error("Save succeeded after a failed write, want an error")
 	}
-	if err := g.keyed.Write([]kvstate.Write{{Index: 1 << 40}}); err == nil {
+	if err := g.kv.Write([]kvstate.Write{{Index: 1 << 40}}); err == nil {
 		t.Error("Write succeeded after a failed write, want an error")
 	}
 }

@@ -11,60 +11,60 @@ import (
 
 // The methods in this file commit one change each.
 
-func (g *Group) change(ctx context.Context, add func(*Batch)) error {
-	b := g.NewBatch(g.leading.Load())
+func (rep *Replica) change(ctx context.Context, add func(*Batch)) error {
+	b := rep.NewBatch(rep.leading.Load())
 	add(b)
 	return b.Commit(ctx)
 }
 
-func (g *Group) CreatePartitions(ctx context.Context, topic kernel.TopicID, specs []PartitionSpec, revision uint64) (ids []PartitionID, err error) {
-	res, err := g.do(ctx, fsm.CreatePartitionsCommand(topic, specs, revision))
+func (rep *Replica) CreatePartitions(ctx context.Context, topic kernel.TopicID, specs []PartitionSpec, revision uint64) (ids []PartitionID, err error) {
+	res, err := rep.do(ctx, fsm.CreatePartitionsCommand(topic, specs, revision))
 	for _, id := range res.IDs {
 		ids = append(ids, PartitionID(id))
 	}
 	return ids, err
 }
 
-func (g *Group) DropTopic(ctx context.Context, topic kernel.TopicID, revision uint64) error {
-	return g.change(ctx, func(b *Batch) { b.DropTopic(topic, revision) })
+func (rep *Replica) DropTopic(ctx context.Context, topic kernel.TopicID, revision uint64) error {
+	return rep.change(ctx, func(b *Batch) { b.DropTopic(topic, revision) })
 }
 
-func (g *Group) SetRetention(ctx context.Context, topic kernel.TopicID, r kernel.Retention, revision uint64) error {
-	return g.change(ctx, func(b *Batch) { b.SetRetention(topic, r, revision) })
+func (rep *Replica) SetRetention(ctx context.Context, topic kernel.TopicID, r kernel.Retention, revision uint64) error {
+	return rep.change(ctx, func(b *Batch) { b.SetRetention(topic, r, revision) })
 }
 
-func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64) (GroupID, error) {
-	err := g.change(ctx, func(b *Batch) { b.CreateGroup(spec, revision) })
-	info, _ := g.GroupByName(spec.Topic, spec.Address.Group)
+func (rep *Replica) CreateGroup(ctx context.Context, spec ShareGroupSpec, revision uint64) (ShareGroupID, error) {
+	err := rep.change(ctx, func(b *Batch) { b.CreateGroup(spec, revision) })
+	info, _ := rep.GroupByName(spec.Topic, spec.Address.Group)
 	return info.ID, err
 }
 
-func (g *Group) DropGroup(ctx context.Context, id GroupID, revision uint64) error {
-	return g.change(ctx, func(b *Batch) { b.DropGroup(id, revision) })
+func (rep *Replica) DropGroup(ctx context.Context, id ShareGroupID, revision uint64) error {
+	return rep.change(ctx, func(b *Batch) { b.DropGroup(id, revision) })
 }
 
 // infoOf describes a share group. For a missing one it has only the ID.
-func (g *Group) infoOf(id GroupID) GroupInfo {
-	if info, ok := g.fsm.GroupInfo(id); ok {
+func (rep *Replica) infoOf(id ShareGroupID) ShareGroupInfo {
+	if info, ok := rep.fsm.GroupInfo(id); ok {
 		return info
 	}
-	return GroupInfo{ID: id}
+	return ShareGroupInfo{ID: id}
 }
 
-func (g *Group) SetOwner(ctx context.Context, id GroupID, owner bool) error {
-	info := g.infoOf(id)
-	limits, _ := g.Limits(id)
-	return g.change(ctx, func(b *Batch) { b.Configure(info, owner, limits, info.LimitsRevision) })
+func (rep *Replica) SetOwner(ctx context.Context, id ShareGroupID, owner bool) error {
+	info := rep.infoOf(id)
+	limits, _ := rep.Limits(id)
+	return rep.change(ctx, func(b *Batch) { b.Configure(info, owner, limits, info.LimitsRevision) })
 }
 
-func (g *Group) SetLimits(ctx context.Context, id GroupID, l kernel.Limits, revision uint64) error {
-	info := g.infoOf(id)
-	return g.change(ctx, func(b *Batch) { b.Configure(info, info.Spec.Owner, l, revision) })
+func (rep *Replica) SetLimits(ctx context.Context, id ShareGroupID, l kernel.Limits, revision uint64) error {
+	info := rep.infoOf(id)
+	return rep.change(ctx, func(b *Batch) { b.Configure(info, info.Spec.Owner, l, revision) })
 }
 
 // Purge archives all ready records.
-func (g *Group) Purge(ctx context.Context, id GroupID) (int64, error) {
-	return g.PurgeBelow(ctx, id, g.Ends(g.infoOf(id).Spec.Topic))
+func (rep *Replica) Purge(ctx context.Context, id ShareGroupID) (int64, error) {
+	return rep.PurgeBelow(ctx, id, rep.Ends(rep.infoOf(id).Spec.Topic))
 }
 
 // purge proposes that all ready records are archived.
@@ -79,8 +79,8 @@ func (s *shard) purge(sh *shareGroup) (int64, error) {
 func IsQueueFull(err error) bool { return err == error(errQueueFull) }
 
 // partitionIDs lists all partitions in order.
-func (g *Group) partitionIDs() (ids []PartitionID) {
-	for _, t := range g.Topics() {
+func (rep *Replica) partitionIDs() (ids []PartitionID) {
+	for _, t := range rep.Topics() {
 		for _, p := range t.Partitions {
 			ids = append(ids, p.ID)
 		}

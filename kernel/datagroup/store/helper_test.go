@@ -44,7 +44,7 @@ func newNode(t testing.TB, fs vfs.FS, dir string) *node {
 	return &node{t: t, fs: fs, dir: dir, kv: store}
 }
 
-func (n *node) open() *Group {
+func (n *node) open() *Replica {
 	n.t.Helper()
 	g, err := n.tryOpen()
 	if err != nil {
@@ -54,7 +54,7 @@ func (n *node) open() *Group {
 	return g
 }
 
-func (n *node) tryOpen() (*Group, error) {
+func (n *node) tryOpen() (*Replica, error) {
 	n.t.Helper()
 	var err error
 	if err = n.fs.MkdirAll(n.dir); err != nil {
@@ -71,7 +71,7 @@ func (n *node) tryOpen() (*Group, error) {
 	})
 }
 
-func (n *node) close(g *Group) {
+func (n *node) close(g *Replica) {
 	n.t.Helper()
 	g.Close()
 	if err := n.wal.Close(); err != nil {
@@ -79,7 +79,7 @@ func (n *node) close(g *Group) {
 	}
 }
 
-func ready(t testing.TB, g *Group) {
+func ready(t testing.TB, g *Replica) {
 	t.Helper()
 	if err := g.WaitReady(soon(t)); err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func soon(t testing.TB) context.Context {
 	return ctx
 }
 
-func volatileGroup(t testing.TB, limits Limits) *Group {
+func volatileGroup(t testing.TB, limits Limits) *Replica {
 	t.Helper()
 	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), Limits: limits})
 	if err != nil {
@@ -103,7 +103,7 @@ func volatileGroup(t testing.TB, limits Limits) *Group {
 }
 
 // queue creates a topic with parts partitions and its owner share group.
-func queue(t testing.TB, g *Group, n byte, parts int, r kernel.Retention) ([]PartitionID, GroupID) {
+func queue(t testing.TB, g *Replica, n byte, parts int, r kernel.Retention) ([]PartitionID, ShareGroupID) {
 	t.Helper()
 	specs := make([]PartitionSpec, parts)
 	for i := range specs {
@@ -113,10 +113,10 @@ func queue(t testing.TB, g *Group, n byte, parts int, r kernel.Retention) ([]Par
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ids, group(t, g, GroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint("q", n)), Topic: topicN(n), Owner: true, FromStart: true})
+	return ids, group(t, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint("q", n)), Topic: topicN(n), Owner: true, FromStart: true})
 }
 
-func group(t testing.TB, g *Group, spec GroupSpec) GroupID {
+func group(t testing.TB, g *Replica, spec ShareGroupSpec) ShareGroupID {
 	t.Helper()
 	id, err := g.CreateGroup(soon(t), spec, 1)
 	if err != nil {
@@ -262,7 +262,7 @@ func (s *sink) until(t testing.TB, ok func() bool) {
 	}
 }
 
-func publish(t testing.TB, g *Group, set *TargetSet, from, to uint64) map[uint64]kernel.Result {
+func publish(t testing.TB, g *Replica, set *TargetSet, from, to uint64) map[uint64]kernel.Result {
 	t.Helper()
 	a := newAnswers()
 	for n := from; n < to; n++ {
@@ -273,7 +273,7 @@ func publish(t testing.TB, g *Group, set *TargetSet, from, to uint64) map[uint64
 	return a.wait(t, int(to-from))
 }
 
-func join(t testing.TB, g *Group, id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
+func join(t testing.TB, g *Replica, id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
 	t.Helper()
 	m, err := g.Join(id, opt, to)
 	if err != nil {

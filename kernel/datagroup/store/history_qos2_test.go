@@ -15,7 +15,7 @@ const simNumbers = 6
 type pinsim struct {
 	h     *history
 	part  PartitionID
-	group GroupID
+	group ShareGroupID
 
 	uses   [simNumbers]simUse
 	count  uint64
@@ -23,11 +23,11 @@ type pinsim struct {
 	stored map[uint64]bool // tokens known to be stored
 	absent map[uint64]bool // tokens known not to be stored
 
-	m     *Consumer
-	held  []int64 // delivered to m but not bound to a packet ID
-	pins  [simNumbers]simPin
-	order uint64
-	mine  map[int64]bool // offsets ever bound to the session; never redelivered
+	m            *Consumer
+	held         []int64 // delivered to m but not bound to a packet ID
+	qos2Requests [simNumbers]simPin
+	order        uint64
+	mine         map[int64]bool // offsets ever bound to the session; never redelivered
 }
 
 type simState int
@@ -69,9 +69,9 @@ func (p *pinsim) prepare() bool {
 		return false
 	}
 	p.part = PartitionID(res.IDs[0])
-	res, ok = p.h.do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	res, ok = p.h.do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if ok {
-		p.group = GroupID(res.IDs[0])
+		p.group = ShareGroupID(res.IDs[0])
 	}
 	return ok
 }
@@ -92,12 +92,12 @@ func (p *pinsim) act() {
 	case 6:
 		p.take(n)
 	case 7:
-		if x := &p.pins[n]; x.state == simTaken && p.m != nil {
+		if x := &p.qos2Requests[n]; x.state == simTaken && p.m != nil {
 			x.state = simEnding
 			p.m.CompleteQoS2(x.id)
 		}
 	case 8:
-		if x := &p.pins[n]; x.state == simIn && completeQoS2(p.h.g, simReader, x.id) == nil {
+		if x := &p.qos2Requests[n]; x.state == simIn && completeQoS2(p.h.g, simReader, x.id) == nil {
 			x.state = simEnding // completing before PUBREC rejects the record
 		}
 	case 9:
@@ -196,7 +196,7 @@ func (p *pinsim) leave() {
 }
 
 func (p *pinsim) pin(n int) {
-	x := &p.pins[n]
+	x := &p.qos2Requests[n]
 	switch {
 	case p.m == nil:
 		p.join()
@@ -211,7 +211,7 @@ func (p *pinsim) pin(n int) {
 }
 
 func (p *pinsim) take(n int) {
-	x := &p.pins[n]
+	x := &p.qos2Requests[n]
 	if x.state != simIn || p.m == nil {
 		return
 	}
@@ -226,16 +226,16 @@ func (p *pinsim) take(n int) {
 
 // Forget ends the consuming session unless a bind or accept is in flight.
 func (p *pinsim) forget() {
-	for i := range p.pins {
-		if s := p.pins[i].state; s == simBegun || s == simTaking {
+	for i := range p.qos2Requests {
+		if s := p.qos2Requests[i].state; s == simBegun || s == simTaking {
 			return
 		}
 	}
 	if _, err := p.h.g.prop.command(fsm.ForgetCommand(simReader, 0)); err != nil {
 		return
 	}
-	for i := range p.pins {
-		if x := &p.pins[i]; x.state != simFree {
+	for i := range p.qos2Requests {
+		if x := &p.qos2Requests[i]; x.state != simFree {
 			x.state = simEnding
 			p.h.seen.orphans++
 		}
@@ -267,7 +267,7 @@ func (s *simPinner) Ended(error) {}
 func (s *simPinner) Bound(packetIDs []uint16, err error) {
 	p := (*pinsim)(s)
 	for _, n := range packetIDs {
-		if x := &p.pins[n]; x.state == simBegun && err == nil {
+		if x := &p.qos2Requests[n]; x.state == simBegun && err == nil {
 			x.state = simIn
 			p.mine[x.offset] = true
 			p.h.seen.pinned++
@@ -277,7 +277,7 @@ func (s *simPinner) Bound(packetIDs []uint16, err error) {
 
 func (s *simPinner) Received(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
-		if x := &s.pins[n]; x.state == simTaking && err == nil {
+		if x := &s.qos2Requests[n]; x.state == simTaking && err == nil {
 			x.state = simTaken
 		}
 	}
@@ -336,8 +336,8 @@ func (p *pinsim) checkUses(packetIDs map[uint16]uint64) {
 }
 
 func (p *pinsim) checkPins(deliveries map[uint16]*kernel.QoS2Delivery) {
-	for n := range p.pins {
-		x := &p.pins[n]
+	for n := range p.qos2Requests {
+		x := &p.qos2Requests[n]
 		is := deliveries[uint16(n)]
 		if is != nil && (is.Count != x.id.Count || is.Offset != x.offset) {
 			p.h.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.Offset, is.Count)
@@ -406,8 +406,8 @@ func (p *pinsim) nothingLeft() {
 		p.h.failf("%d abandoned QoS 2 deliveries remain, want 0", n)
 	}
 	pinned := make(map[int64]bool)
-	for i := range p.pins {
-		if x := &p.pins[i]; x.state == simIn {
+	for i := range p.qos2Requests {
+		if x := &p.qos2Requests[i]; x.state == simIn {
 			pinned[x.offset] = true
 		}
 	}

@@ -36,18 +36,18 @@ type history struct {
 	left *vfstest.MemFS // crash image; set when power is lost
 	wal  *wal.WAL
 	log  *raftsim.Sim
-	g    *Group
+	g    *Replica
 	sets []*TargetSet
 	life int
 
 	record *recording // nil unless entries are recorded
 
-	model model
-	churn *churn
-	pins  *pinsim
-	seen  seen
-	subs  []*subscriber
-	delay bool // the settlement timer is pending
+	model        model
+	churn        *churn
+	qos2Requests *pinsim
+	seen         seen
+	subs         []*subscriber
+	delay        bool // the settlement timer is pending
 
 	tomb, limited PartitionID
 	last          bool            // final phase: no more faults
@@ -76,7 +76,7 @@ func newHistory(seed int64, keys *kv.Store) *history {
 	}
 	h.model.init(h)
 	h.churn = newChurn(h)
-	h.pins = newPinsim(h)
+	h.qos2Requests = newPinsim(h)
 	return h
 }
 
@@ -171,8 +171,8 @@ func (h *history) open(disk vfs.FS) error {
 		s.manual = true
 	}
 	g.disk.writeFailed = nil // keep accepting publishes while flushes fail, to reach more states
-	g.keyed.Dirty.Most = 1 + h.rng.Intn(6)
-	g.under.onDeadLetters = h.onDeadLetters
+	g.kv.Dirty.Most = 1 + h.rng.Intn(6)
+	g.deadLetters.onDeadLetters = h.onDeadLetters
 	g.prop.delay = func() { h.delay = true }
 	h.g = g
 	if h.log, err = raftsim.NewSim(log.Group(1), h.replica(), meta, 1<<10); err != nil {
@@ -276,7 +276,7 @@ func (h *history) quiet() bool {
 		for part := range 4 {
 			busy = h.step(part) || busy
 		}
-		busy = h.g.under.step() || busy
+		busy = h.g.deadLetters.step() || busy
 		if !busy && h.delay {
 			h.delay, busy = false, true
 			h.g.prop.settleTimeout()
@@ -324,7 +324,7 @@ var simTopics = []struct {
 
 // prepare creates the topics and groups, as the broker does after every start.
 func (h *history) prepare() bool {
-	if !h.digTomb() || !h.pins.prepare() {
+	if !h.digTomb() || !h.qos2Requests.prepare() {
 		return false
 	}
 	h.model.parts, h.model.groups = nil, nil
@@ -341,8 +341,8 @@ func (h *history) prepare() bool {
 			h.model.parts = append(h.model.parts, PartitionID(id))
 		}
 		for k := range st.groups {
-			spec := GroupSpec{
-				Address: kernel.GroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
+			spec := ShareGroupSpec{
+				Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
 				Topic:   topicN(byte(i + 1)), Owner: k == 0, FromStart: true,
 			}
 			command := fsm.CreateGroupCommand(spec, 1)
@@ -355,7 +355,7 @@ func (h *history) prepare() bool {
 			if !ok {
 				return false
 			}
-			h.model.addGroup(GroupID(res.IDs[0]), k == 0).dying = i == simLimited
+			h.model.addGroup(ShareGroupID(res.IDs[0]), k == 0).dying = i == simLimited
 		}
 	}
 	p := h.model.parts
@@ -404,7 +404,7 @@ func (h *history) act() {
 			h.g.prop.command(fsm.MergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case n < 85:
-		h.pins.act()
+		h.qos2Requests.act()
 	default:
 		if len(h.subs) > 0 {
 			h.subs[h.rng.Intn(len(h.subs))].act()
@@ -424,7 +424,7 @@ func (h *history) crash() {
 		h.churn.resolve()
 	}
 	h.model.crash()
-	h.pins.crash()
+	h.qos2Requests.crash()
 	h.disk, h.g, h.subs = h.left, nil, nil
 	h.note(-1, h.life)
 }
@@ -443,7 +443,7 @@ func (h *history) settleDown() {
 		}
 		s.m.Credit(1 << 20)
 	}
-	h.pins.settleDown()
+	h.qos2Requests.settleDown()
 	for range 4 {
 		h.quiet()
 		h.g.tick() // retries failed dead letters
@@ -465,6 +465,6 @@ func (h *history) settleDown() {
 	h.quiet()
 	h.check()
 	h.model.allSettled()
-	h.pins.nothingLeft()
+	h.qos2Requests.nothingLeft()
 	h.count()
 }

@@ -14,11 +14,11 @@ import (
 // duplicate is dropped and completes without error; deduplication IDs are checked per
 // target. If a full target rejects an atomic publish, no target gets it and its packet
 // ID stays unused. A publish of a fenced session completes with CodeFenced.
-func (g *Group) AppendIdempotent(set *TargetSet, r *kernel.Record, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
-	if g.volatile { // the original does not survive the process either
+func (rep *Replica) AppendIdempotent(set *TargetSet, r *kernel.Record, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+	if rep.volatile { // the original does not survive the process either
 		once = kernel.IdempotencyKey{ID: once.ID, Atomic: once.Session != "" || once.Atomic}
 	}
-	return g.publish(&publication{set: set, r: r, key: once, done: done, token: token})
+	return rep.publish(&publication{set: set, r: r, key: once, done: done, token: token})
 }
 
 // SessionState is a session's QoS 2 state in one data group.
@@ -32,35 +32,37 @@ type SessionState struct {
 // FenceSession makes epoch the only one that may change a session's QoS 2 state, and returns
 // that state. State last fenced before the epoch since belongs to an earlier session of that
 // name and is deleted. It is idempotent, and returns CodeFenced if a later epoch came first.
-func (g *Group) FenceSession(ctx context.Context, session string, epoch, since uint64) (s SessionState, err error) {
-	if _, err := g.do(ctx, fsm.FenceCommand(session, epoch, since)); err != nil {
+func (rep *Replica) FenceSession(ctx context.Context, session string, epoch, since uint64) (s SessionState, err error) {
+	if _, err := rep.do(ctx, fsm.FenceCommand(session, epoch, since)); err != nil {
 		return s, err
 	}
-	s.Deliveries = g.QoS2Deliveries(session)
-	s.PacketIDs = g.fsm.PacketIDs(session)
+	s.Deliveries = rep.QoS2Deliveries(session)
+	s.PacketIDs = rep.fsm.PacketIDs(session)
 	return s, nil
 }
 
 // UpdateSession commits u. It returns CodeFenced unless epoch is the session's.
-func (g *Group) UpdateSession(ctx context.Context, session string, epoch uint64, u SessionUpdate) error {
-	_, err := g.do(ctx, fsm.UpdateCommand(session, epoch, u))
+func (rep *Replica) UpdateSession(ctx context.Context, session string, epoch uint64, u SessionUpdate) error {
+	_, err := rep.do(ctx, fsm.UpdateCommand(session, epoch, u))
 	return err
 }
 
 // ForgetSession deletes a session's QoS 2 state and rejects its bound records, unless it was
 // fenced with a later epoch. A missing session is not an error.
-func (g *Group) ForgetSession(ctx context.Context, session string, epoch uint64) error {
-	_, err := g.do(ctx, fsm.ForgetCommand(session, epoch))
+func (rep *Replica) ForgetSession(ctx context.Context, session string, epoch uint64) error {
+	_, err := rep.do(ctx, fsm.ForgetCommand(session, epoch))
 	return err
 }
 
 // Sessions lists the sessions that have QoS 2 state, in order.
-func (g *Group) Sessions() []string { return slices.DeleteFunc(g.fsm.Sessions(), fsm.IsAbandonedName) }
+func (rep *Replica) Sessions() []string {
+	return slices.DeleteFunc(rep.fsm.Sessions(), fsm.IsAbandonedName)
+}
 
 // QoS2Deliveries returns a session's outbound deliveries in order. It does not wait for
 // in-flight changes.
-func (g *Group) QoS2Deliveries(session string) []kernel.QoS2Delivery {
-	return g.fsm.QoS2Deliveries(session)
+func (rep *Replica) QoS2Deliveries(session string) []kernel.QoS2Delivery {
+	return rep.fsm.QoS2Deliveries(session)
 }
 
 // post adds a command that reports to a completion.

@@ -12,7 +12,7 @@ import (
 )
 
 // once publishes one QoS 2 record and returns its outcome.
-func once(t testing.TB, g *Group, set *TargetSet, key kernel.IdempotencyKey) error {
+func once(t testing.TB, g *Replica, set *TargetSet, key kernel.IdempotencyKey) error {
 	t.Helper()
 	a := newAnswers()
 	must(t, g.AppendIdempotent(set, numbered(1), key, a, 1))
@@ -20,16 +20,16 @@ func once(t testing.TB, g *Group, set *TargetSet, key kernel.IdempotencyKey) err
 }
 
 // postUpdate is UpdateSession that does not wait. done may be nil.
-func postUpdate(g *Group, session string, epoch uint64, u SessionUpdate, done kernel.Completion) error {
+func postUpdate(g *Replica, session string, epoch uint64, u SessionUpdate, done kernel.Completion) error {
 	return g.prop.append(&publication{command: fsm.UpdateCommand(session, epoch, u), done: done}, g.limits.RecordBytes)
 }
 
-func completeQoS2(g *Group, session string, id kernel.QoS2ID) error {
+func completeQoS2(g *Replica, session string, id kernel.QoS2ID) error {
 	return postUpdate(g, session, 0, SessionUpdate{Complete: []kernel.QoS2ID{id}}, nil)
 }
 
 // ends returns the end offsets of the partitions.
-func ends(t testing.TB, g *Group, parts ...PartitionID) (list []int64) {
+func ends(t testing.TB, g *Replica, parts ...PartitionID) (list []int64) {
 	t.Helper()
 	for _, id := range parts {
 		p, err := g.Partition(id)
@@ -159,7 +159,7 @@ func TestIdempotentAppendInFlight(t *testing.T) {
 	if got := a.wait(t, 2); got[1].Err != nil || got[2].Err != nil {
 		t.Fatalf("publish results = %+v, want both to succeed", got)
 	}
-	if got := ends(t, s.Group, part); got[0] != 1 {
+	if got := ends(t, s.Replica, part); got[0] != 1 {
 		t.Fatalf("partition has %d records, want 1", got[0])
 	}
 }

@@ -39,7 +39,7 @@ func (m *idModel) publish(id kernel.DedupID, now int64) {
 }
 
 // replica is an FSM to which the test applies entries directly.
-type replica struct{ *Group }
+type replica struct{ *Replica }
 
 func newReplica() replica {
 	g := newGroup(Config{Shards: 1, Boot: 1})

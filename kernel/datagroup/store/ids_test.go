@@ -19,7 +19,7 @@ func named(id string) kernel.IdempotencyKey {
 }
 
 // identified publishes one record per deduplication ID and waits for the confirms.
-func identified(t testing.TB, g *Group, set *TargetSet, ids ...string) {
+func identified(t testing.TB, g *Replica, set *TargetSet, ids ...string) {
 	t.Helper()
 	a := newAnswers()
 	for i, id := range ids {
@@ -32,7 +32,7 @@ func identified(t testing.TB, g *Group, set *TargetSet, ids ...string) {
 	}
 }
 
-func wantEnds(t testing.TB, g *Group, parts []PartitionID, want ...int64) {
+func wantEnds(t testing.TB, g *Replica, parts []PartitionID, want ...int64) {
 	t.Helper()
 	if got := ends(t, g, parts...); !slices.Equal(got, want) {
 		t.Fatalf("the partitions end at %v, want %v", got, want)
@@ -42,7 +42,7 @@ func wantEnds(t testing.TB, g *Group, parts []PartitionID, want ...int64) {
 // TestDedup checks that each target stores a message ID once and that messages without
 // an ID are unaffected.
 func TestDedup(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, _ := queue(t, g, 1, 2, kernel.RetainDay)
 		all, first := g.Targets(parts...), g.Targets(parts[0])
 		identified(t, g, first, "a")
@@ -127,7 +127,7 @@ func TestDedupInFlight(t *testing.T) {
 		if got[2].Err != nil || (got[1].Err == nil) != applied {
 			t.Fatalf("publish results = %+v, want the retry to succeed, and the original only if applied", got)
 		}
-		wantEnds(t, s.Group, []PartitionID{part}, 1)
+		wantEnds(t, s.Replica, []PartitionID{part}, 1)
 	}
 }
 
@@ -196,10 +196,10 @@ func TestDedupBounds(t *testing.T) {
 	parts := s.topic(t, 3)
 	send := func(part PartitionID, id string, stored bool) {
 		t.Helper()
-		before := ends(t, s.Group, part)[0]
+		before := ends(t, s.Replica, part)[0]
 		must(t, s.AppendIdempotent(s.Targets(part), numbered(1), named(id), newAnswers(), 1))
 		s.commit(len(s.log.entries)-1, 1)
-		if got := ends(t, s.Group, part)[0] > before; got != stored {
+		if got := ends(t, s.Replica, part)[0] > before; got != stored {
 			t.Fatalf("ID %s in partition %d: stored = %v, want the opposite", id, part, got)
 		}
 	}

@@ -32,7 +32,7 @@ const (
 // compactor proposes the compaction steps of a leader. It has its own goroutine, because
 // choosing a step may read from disk.
 type compactor struct {
-	g    *Group
+	g    *Replica
 	wake chan struct{} // capacity 1; signaled by ticks and finished steps
 
 	next       PartitionID // where the search for work starts

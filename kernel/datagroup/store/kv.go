@@ -17,22 +17,22 @@ const maxKey = 16 << 10
 // Put writes keyed state: all entries or none, durable when it returns. The
 // last writer wins. CodeUnavailable: also when the disk is full. CodeUnknown as for
 // every command; it may be repeated.
-func (g *Group) Put(ctx context.Context, entries []KV) error {
-	if err := g.checkPut(entries); err != nil {
+func (rep *Replica) Put(ctx context.Context, entries []KV) error {
+	if err := rep.checkPut(entries); err != nil {
 		return err
 	}
-	_, err := g.do(ctx, fsm.PutCommand(entries))
+	_, err := rep.do(ctx, fsm.PutCommand(entries))
 	return err
 }
 
 // BeginPut starts a Put as the leader of term. On return the entries are ordered before
 // all later writes; wait returns their outcome. It returns CodeUnavailable if this node
 // does not lead in that term.
-func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) error, err error) {
-	if err := g.checkPut(entries); err != nil {
+func (rep *Replica) BeginPut(term uint64, entries []KV) (wait func(context.Context) error, err error) {
+	if err := rep.checkPut(entries); err != nil {
 		return nil, err
 	}
-	ch, err := g.prop.commandIn(term, fsm.PutCommand(entries))
+	ch, err := rep.prop.commandIn(term, fsm.PutCommand(entries))
 	if err != nil {
 		return nil, err
 	}
@@ -43,11 +43,11 @@ func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) 
 }
 
 // HasSpace reports whether the disk can take n more bytes of KV state.
-func (g *Group) HasSpace(n int) bool { return g.keyed.DB != nil && g.keyed.DB.CheckSpace(n) == nil }
+func (rep *Replica) HasSpace(n int) bool { return rep.kv.DB != nil && rep.kv.DB.CheckSpace(n) == nil }
 
 // checkPut validates entries before they are proposed.
-func (g *Group) checkPut(entries []KV) error {
-	if g.keyed.DB == nil {
+func (rep *Replica) checkPut(entries []KV) error {
+	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
 	size := 0
@@ -57,21 +57,21 @@ func (g *Group) checkPut(entries []KV) error {
 		}
 		size += len(e.Key) + len(e.Value)
 	}
-	if size > g.limits.RecordBytes {
+	if size > rep.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := g.keyed.DB.CheckSpace(size); err != nil {
+	if err := rep.kv.DB.CheckSpace(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
 	return nil
 }
 
 // Get returns a key's value, or nil if it is missing. It observes every completed Put.
-func (g *Group) Get(key []byte) ([]byte, error) {
-	if g.keyed.DB == nil {
+func (rep *Replica) Get(key []byte) ([]byte, error) {
+	if rep.kv.DB == nil {
 		return nil, kvstate.ErrNoKeys
 	}
-	value, _, ok, err := g.keyed.DB.Get(g.keyed.Key(key))
+	value, _, ok, err := rep.kv.DB.Get(rep.kv.Key(key))
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeInternal, "key", string(key), "%v", err)
 	}
@@ -84,27 +84,27 @@ func (g *Group) Get(key []byte) ([]byte, error) {
 // Iterate calls fn for every key that begins with prefix, in order, until fn
 // fails. The slices are valid during the call. kv.ErrStop ends it early
 // without an error.
-func (g *Group) Iterate(prefix []byte, fn func(key, value []byte) error) error {
-	if g.keyed.DB == nil {
+func (rep *Replica) Iterate(prefix []byte, fn func(key, value []byte) error) error {
+	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
-	n := len(g.keyed.Prefix)
-	return g.keyed.DB.Iterate(g.keyed.Key(prefix), func(key, value []byte, _ uint64) error {
+	n := len(rep.kv.Prefix)
+	return rep.kv.DB.Iterate(rep.kv.Key(prefix), func(key, value []byte, _ uint64) error {
 		return fn(key[n:], value)
 	})
 }
 
 // FirstKey returns the first key that begins with prefix and is not below from, nil
 // if there is none.
-func (g *Group) FirstKey(prefix, from []byte) ([]byte, error) {
-	if g.keyed.DB == nil {
+func (rep *Replica) FirstKey(prefix, from []byte) ([]byte, error) {
+	if rep.kv.DB == nil {
 		return nil, kvstate.ErrNoKeys
 	}
-	key, ok, err := g.keyed.DB.First(g.keyed.Key(prefix), g.keyed.Key(from))
+	key, ok, err := rep.kv.DB.First(rep.kv.Key(prefix), rep.kv.Key(from))
 	if err != nil || !ok {
 		return nil, err
 	}
-	return key[len(g.keyed.Prefix):], nil
+	return key[len(rep.kv.Prefix):], nil
 }
 
 // AppendWithKV is Append with KV writes in the same log entry, so both happen or
@@ -113,31 +113,31 @@ func (g *Group) FirstKey(prefix, from []byte) ([]byte, error) {
 //
 // Unless the key names a session, the writes are also made for a duplicate, and when a
 // full target rejects the record. Errors are those of Append and Put.
-func (g *Group) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
-	if g.keyed.DB == nil {
+func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
-	size, err := g.putSize(puts)
+	size, err := rep.putSize(puts)
 	if err != nil {
 		return err
 	}
 	if set == nil && once.Session != "" { // a batch without targets carries the packet ID
-		set, r = g.Targets(), &kernel.Record{}
+		set, r = rep.Targets(), &kernel.Record{}
 	}
 	if set != nil {
 		size += record.EncodedSize(r)
 	}
-	if size > 2*g.limits.RecordBytes {
+	if size > 2*rep.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := g.keyed.DB.CheckSpace(size); err != nil {
+	if err := rep.kv.DB.CheckSpace(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
-	return g.publish(&publication{set: set, r: r, key: once, command: fsm.PutCommand(puts), done: done, token: token})
+	return rep.publish(&publication{set: set, r: r, key: once, command: fsm.PutCommand(puts), done: done, token: token})
 }
 
 // putSize checks the keys of keyed writes and returns their bytes.
-func (g *Group) putSize(puts []KV) (size int, err error) {
+func (rep *Replica) putSize(puts []KV) (size int, err error) {
 	for _, e := range puts {
 		if len(e.Key) == 0 || len(e.Key) > maxKey {
 			return 0, kernel.Errorf(kernel.CodeInvalid, "key", "", "key length must be 1 to %d bytes", maxKey)
@@ -151,19 +151,19 @@ func (g *Group) putSize(puts []KV) (size int, err error) {
 const noBatch = math.MaxInt32
 
 // IterateAt is Iterate that gives the log index which wrote each key, too.
-func (g *Group) IterateAt(prefix []byte, fn func(key, value []byte, index uint64) error) error {
-	if g.keyed.DB == nil {
+func (rep *Replica) IterateAt(prefix []byte, fn func(key, value []byte, index uint64) error) error {
+	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
-	n := len(g.keyed.Prefix)
-	return g.keyed.DB.Iterate(g.keyed.Key(prefix), func(key, value []byte, index uint64) error {
+	n := len(rep.kv.Prefix)
+	return rep.kv.DB.Iterate(rep.kv.Key(prefix), func(key, value []byte, index uint64) error {
 		return fn(key[n:], value, index)
 	})
 }
 
 // notifyKV passes applied KV writes to Config.Watch.
-func (g *Group) notifyKV(list []kvstate.Write) error {
-	if g.cfg.Watch == nil {
+func (rep *Replica) notifyKV(list []kvstate.Write) error {
+	if rep.cfg.Watch == nil {
 		return nil
 	}
 	for _, w := range list {
@@ -172,7 +172,7 @@ func (g *Group) notifyKV(list []kvstate.Write) error {
 			if err != nil {
 				return err
 			}
-			g.cfg.Watch(w.Index, entries)
+			rep.cfg.Watch(w.Index, entries)
 		}
 	}
 	return nil

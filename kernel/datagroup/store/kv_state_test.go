@@ -46,7 +46,7 @@ func TestKVTombstonesArePurged(t *testing.T) {
 	must(t, g.Put(soon(t), []KV{{Key: key, Value: []byte("new")}}))
 	must(t, g.Put(soon(t), []KV{{Key: key}}))
 	again := func() []byte { // simulates replay of an older write
-		must(t, n.kv.Put(g.keyed.Key(key), []byte("old"), 1))
+		must(t, n.kv.Put(g.kv.Key(key), []byte("old"), 1))
 		value, err := g.Get(key)
 		must(t, err)
 		return value
@@ -89,7 +89,7 @@ func TestKVStateIsRebuilt(t *testing.T) {
 	put("late", "1")
 	n.close(g)
 
-	check := func(g *Group) {
+	check := func(g *Replica) {
 		t.Helper()
 		var got []string
 		must(t, g.Iterate(nil, func(key, value []byte) error {
@@ -104,9 +104,9 @@ func TestKVStateIsRebuilt(t *testing.T) {
 	g = n.open()
 	check(g)
 	n.close(g)
-	must(t, n.kv.Put(g.keyed.Key([]byte("invented")), []byte("x"), 1<<40)) // simulate corruption
-	must(t, n.kv.Put(g.keyed.Key([]byte("kept")), []byte("wrong"), 1<<40))
-	must(t, n.kv.Delete(g.keyed.Key([]byte("late")), 1<<40))
+	must(t, n.kv.Put(g.kv.Key([]byte("invented")), []byte("x"), 1<<40)) // simulate corruption
+	must(t, n.kv.Put(g.kv.Key([]byte("kept")), []byte("wrong"), 1<<40))
+	must(t, n.kv.Delete(g.kv.Key([]byte("late")), 1<<40))
 	g = n.open()
 	defer n.close(g)
 	check(g)

@@ -30,52 +30,52 @@ type leadershipState struct {
 // onLeadership handles a leader change. An elected replica that lacks segments first
 // tries to transfer leadership to a complete one; failing that, it serves and fetches
 // them urgently.
-func (g *Group) onLeadership(l raftgroup.Leadership) {
-	g.leadership.mu.Lock()
-	defer g.leadership.mu.Unlock()
-	g.leadership.present = l
-	if l.Leader && !g.FullyReplicated() && !g.alone() {
-		g.drivers.spawn(func() {
-			if !g.transferToComplete() {
-				g.fetcher.Prioritize()
-				g.serve(l)
+func (rep *Replica) onLeadership(l raftgroup.Leadership) {
+	rep.leadership.mu.Lock()
+	defer rep.leadership.mu.Unlock()
+	rep.leadership.present = l
+	if l.Leader && !rep.FullyReplicated() && !rep.alone() {
+		rep.drivers.spawn(func() {
+			if !rep.transferToComplete() {
+				rep.fetcher.Prioritize()
+				rep.serve(l)
 			}
 		})
 		return
 	}
-	g.setLeader(l)
+	rep.setLeader(l)
 }
 
 // serve calls setLeader unless leadership has changed again.
-func (g *Group) serve(l raftgroup.Leadership) {
-	g.leadership.mu.Lock()
-	defer g.leadership.mu.Unlock()
-	if g.leadership.present == l {
-		g.setLeader(l)
+func (rep *Replica) serve(l raftgroup.Leadership) {
+	rep.leadership.mu.Lock()
+	defer rep.leadership.mu.Unlock()
+	if rep.leadership.present == l {
+		rep.setLeader(l)
 	}
 }
 
 // setLeader starts or stops serving. The caller holds the leadership lock.
-func (g *Group) setLeader(l raftgroup.Leadership) {
+func (rep *Replica) setLeader(l raftgroup.Leadership) {
 	if l.Leader {
-		g.onLead(l.Term)
+		rep.onLead(l.Term)
 	} else {
-		g.onUnlead()
+		rep.onUnlead()
 	}
-	if g.cfg.OnLead != nil {
-		g.cfg.OnLead(l)
+	if rep.cfg.OnLead != nil {
+		rep.cfg.OnLead(l)
 	}
 }
 
 // transferToComplete moves leadership to a fully replicated voter. It returns false if
 // this node still leads.
-func (g *Group) transferToComplete() bool {
-	ctx, cancel := context.WithTimeout(g.drivers.ctx, transferTimeout)
+func (rep *Replica) transferToComplete() bool {
+	ctx, cancel := context.WithTimeout(rep.drivers.ctx, transferTimeout)
 	defer cancel()
-	rg := g.raft.Load()
-	log := g.cfg.Logger.With().Uint32("data_group", g.cfg.ID).Logger()
-	for _, id := range g.transferCandidates(ctx) {
-		if g.FullyReplicated() {
+	rg := rep.raft.Load()
+	log := rep.cfg.Logger.With().Uint32("data_group", rep.cfg.ID).Logger()
+	for _, id := range rep.transferCandidates(ctx) {
+		if rep.FullyReplicated() {
 			return false // the segments arrived meanwhile
 		}
 		err := rg.TransferLeadershipTo(ctx, id)
@@ -94,44 +94,44 @@ func (g *Group) transferToComplete() bool {
 
 // transferCandidates returns the voters that may be fully replicated, or all if unknown.
 // An incomplete one transfers onward, and leads if elected a second time.
-func (g *Group) transferCandidates(ctx context.Context) []string {
+func (rep *Replica) transferCandidates(ctx context.Context) []string {
 	var voters []string
-	for _, s := range g.raft.Load().Servers() {
-		if !s.Learner && s.ID != g.cfg.Raft.NodeID {
+	for _, s := range rep.raft.Load().Servers() {
+		if !s.Learner && s.ID != rep.cfg.Raft.NodeID {
 			voters = append(voters, s.ID)
 		}
 	}
-	if c, ok := g.cfg.Raft.Source.(ReplicaStatus); ok {
-		whole := c.FullyReplicated(ctx, g.cfg.ID)
+	if c, ok := rep.cfg.Raft.Source.(ReplicaStatus); ok {
+		whole := c.FullyReplicated(ctx, rep.cfg.ID)
 		return slices.DeleteFunc(voters, func(id string) bool { return !slices.Contains(whole, id) })
 	}
-	if now := g.clock.mono(); g.leadership.passed == 0 || now-g.leadership.passed > int64(10*transferTimeout) {
-		g.leadership.passed = max(now, 1)
+	if now := rep.clock.mono(); rep.leadership.passed == 0 || now-rep.leadership.passed > int64(10*transferTimeout) {
+		rep.leadership.passed = max(now, 1)
 		return voters
 	}
 	return nil
 }
 
 // alone reports whether this is the only replica.
-func (g *Group) alone() bool {
-	if rg := g.raft.Load(); rg != nil {
+func (rep *Replica) alone() bool {
+	if rg := rep.raft.Load(); rg != nil {
 		return rg.Alone()
 	}
-	return g.sole
+	return rep.sole
 }
 
 // checkMembership runs every second, because replicas are added and removed.
-func (g *Group) checkMembership() {
-	if g.fetcher == nil {
+func (rep *Replica) checkMembership() {
+	if rep.fetcher == nil {
 		return
 	}
-	alone := g.alone()
-	log := g.fsm.Log()
+	alone := rep.alone()
+	log := rep.fsm.Log()
 	log.SetSoleReplica(alone)
 	if !alone && !log.Complete() {
-		g.fetcher.Notify()
+		rep.fetcher.Notify()
 	}
-	g.sent.Expire(g.clock.mono())
+	rep.sent.Expire(rep.clock.mono())
 }
 
 // A paused or partitioned leader may not know that it was replaced. It therefore
@@ -155,16 +155,16 @@ func (s *shard) hasLease() bool {
 }
 
 // HasLease reports whether this node is certainly the only leader. It is safe for concurrent use.
-func (g *Group) HasLease() bool {
-	lease := g.shards[0].lease
-	return lease == nil || g.clock.mono() < lease()
+func (rep *Replica) HasLease() bool {
+	lease := rep.shards[0].lease
+	return lease == nil || rep.clock.mono() < lease()
 }
 
 // PauseDelivery stops or resumes all deliveries; the end of the term also resumes them. Consumers
 // stay and their acks are processed. Pausing proposes exact delivery marks, so that the next
 // leader does not mark undelivered records as redelivered.
-func (g *Group) PauseDelivery(paused bool) {
-	for _, s := range g.shards {
+func (rep *Replica) PauseDelivery(paused bool) {
+	for _, s := range rep.shards {
 		s.call(func() {
 			if s.paused = paused && s.term != 0; s.paused {
 				s.markExactly()
@@ -174,8 +174,8 @@ func (g *Group) PauseDelivery(paused bool) {
 }
 
 // lease is raftgroup.Group.Lease of the group's log.
-func (g *Group) lease() int64 {
-	if rg := g.raft.Load(); rg != nil {
+func (rep *Replica) lease() int64 {
+	if rg := rep.raft.Load(); rg != nil {
 		return rg.Lease()
 	}
 	return 0
@@ -199,8 +199,8 @@ func (s *shard) resume() {
 }
 
 // onLease is called when the lease is renewed after a lapse.
-func (g *Group) onLease() {
-	for _, s := range g.shards {
+func (rep *Replica) onLease() {
+	for _, s := range rep.shards {
 		s.ask(func() {}) // paused deliveries resume in the next step
 	}
 }

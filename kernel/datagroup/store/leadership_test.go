@@ -11,7 +11,7 @@ import (
 )
 
 // withLease makes the group's leader lease expire at until.
-func withLease(t *testing.T, g *Group, until *atomic.Int64) {
+func withLease(t *testing.T, g *Replica, until *atomic.Int64) {
 	t.Helper()
 	for _, s := range g.shards {
 		s.call(func() { s.lease = until.Load })

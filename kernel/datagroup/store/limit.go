@@ -11,8 +11,8 @@ import (
 
 // Limits returns the limits of a group, false if it does not exist or none were
 // ever given.
-func (g *Group) Limits(id GroupID) (kernel.Limits, bool) {
-	if info, ok := g.fsm.GroupInfo(id); ok && info.Spec.Limits != nil {
+func (rep *Replica) Limits(id ShareGroupID) (kernel.Limits, bool) {
+	if info, ok := rep.fsm.GroupInfo(id); ok && info.Spec.Limits != nil {
 		return *info.Spec.Limits, true
 	}
 	return kernel.NoLimits(), false

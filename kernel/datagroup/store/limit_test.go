@@ -22,17 +22,17 @@ func limited(change func(*kernel.Limits)) *kernel.Limits {
 }
 
 // limitedQueue creates a single-partition queue with limits.
-func limitedQueue(t testing.TB, g *Group, n byte, l *kernel.Limits) (PartitionID, GroupID) {
+func limitedQueue(t testing.TB, g *Replica, n byte, l *kernel.Limits) (PartitionID, ShareGroupID) {
 	t.Helper()
 	ids, err := g.CreatePartitions(soon(t), topicN(n), []PartitionSpec{{Retention: kernel.RetainDay}}, 1)
 	must(t, err)
-	return ids[0], group(t, g, GroupSpec{
+	return ids[0], group(t, g, ShareGroupSpec{
 		Address: kernel.QueueAddress("/", fmt.Sprint("q", n)), Topic: topicN(n), Owner: true, FromStart: true, Limits: l,
 	})
 }
 
 // readySoon waits until a group has n records ready.
-func readySoon(t testing.TB, g *Group, id GroupID, n int64) {
+func readySoon(t testing.TB, g *Replica, id ShareGroupID, n int64) {
 	t.Helper()
 	var ready int64
 	if !comesTrue(func() bool { ready, _, _, _, _ = g.Stats(id); return ready == n }) {
@@ -42,7 +42,7 @@ func readySoon(t testing.TB, g *Group, id GroupID, n int64) {
 
 // waitForFlushes waits for pending flushes, so that a flush backlog does not affect later
 // publishes.
-func waitForFlushes(t testing.TB, g *Group) {
+func waitForFlushes(t testing.TB, g *Replica) {
 	t.Helper()
 	for ctx := soon(t); g.snapshots.Queued() != 0; {
 		must(t, g.Put(ctx, nil))
@@ -74,7 +74,7 @@ func take(t testing.TB, m *Consumer, n int) (list []uint64) {
 // TestMessageTTL checks that records expire after the queue's TTL, and not earlier,
 // without a consumer.
 func TestMessageTTL(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = 300 * time.Millisecond }))
 		begin := time.Now()
 		publish(t, g, g.Targets(part), 0, 10)
@@ -94,7 +94,7 @@ func TestMessageTTL(t *testing.T) {
 // TestRequeueKeepsTTL checks that a record requeued after its TTL expires, even if a
 // consumer has credit.
 func TestRequeueKeepsTTL(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
 		m := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -117,7 +117,7 @@ func TestRequeueKeepsTTL(t *testing.T) {
 
 // TestUnackedRecordsDoNotExpire checks that the TTL applies only to ready records.
 func TestUnackedRecordsDoNotExpire(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
 		join(t, g, id, kernel.ConsumerOptions{}, s).Credit(1)
@@ -135,7 +135,7 @@ func TestUnackedRecordsDoNotExpire(t *testing.T) {
 // consumer and expires when requeued.
 func TestTTLZero(t *testing.T) {
 	for _, own := range []bool{false, true} {
-		both(t, func(t *testing.T, g *Group) {
+		both(t, func(t *testing.T, g *Replica) {
 			l := limited(func(l *kernel.Limits) {
 				if !own {
 					l.MessageTTL = 0
@@ -180,7 +180,7 @@ func TestTTLZero(t *testing.T) {
 // TestPerMessageTTLWithoutConsumer checks that per-message expiry works without limits
 // or consumers, and only at the head of the queue.
 func TestPerMessageTTLWithoutConsumer(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
 		for n, ttl := range []time.Duration{100 * time.Millisecond, time.Hour, 0} {
@@ -199,7 +199,7 @@ func TestPerMessageTTLWithoutConsumer(t *testing.T) {
 
 // TestSetLimits changes the limits of a non-empty queue. The highest revision wins.
 func TestSetLimits(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts...), 0, 10)
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MaxLength = 4 }), 7))
@@ -226,7 +226,7 @@ func TestSetLimits(t *testing.T) {
 // TestDropHead checks that overflow drops the oldest ready records and that unacked
 // records do not count towards the limit.
 func TestDropHead(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength = 3 }))
 		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		publish(t, g, g.Targets(part), 0, 2)
@@ -279,7 +279,7 @@ func TestRejectPublish(t *testing.T) {
 		"bytes": limited(func(l *kernel.Limits) { l.MaxBytes, l.Overflow = 31, kernel.RejectPublish }),
 	} {
 		t.Run(name, func(t *testing.T) {
-			both(t, func(t *testing.T, g *Group) {
+			both(t, func(t *testing.T, g *Replica) {
 				part, id := limitedQueue(t, g, 1, l)
 				others, other := queue(t, g, 2, 1, kernel.RetainDay)
 				send := func(n uint64, set *TargetSet) error {

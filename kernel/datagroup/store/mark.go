@@ -14,17 +14,17 @@ var errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the topi
 const markTries = 16
 
 // Mark sets flags on a share group. Errors: CodeNotFound.
-func (g *Group) Mark(ctx context.Context, id GroupID, mark Mark) error {
-	_, err := g.do(ctx, fsm.MarkCommand(id, mark, nil))
+func (rep *Replica) Mark(ctx context.Context, id ShareGroupID, mark Mark) error {
+	_, err := rep.do(ctx, fsm.MarkCommand(id, mark, nil))
 	return err
 }
 
 // MarkIfEmpty is Mark if the share group has no ready or in-flight records, and otherwise
 // returns CodePrecondition. The check is repeated when the command applies, so concurrent
 // publishes are seen.
-func (g *Group) MarkIfEmpty(ctx context.Context, id GroupID, mark Mark) error {
+func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark) error {
 	for range markTries {
-		sh := g.shareGroup(id)
+		sh := rep.shareGroup(id)
 		if sh == nil {
 			return fsm.GroupNotFound(id)
 		}
@@ -37,7 +37,7 @@ func (g *Group) MarkIfEmpty(ctx context.Context, id GroupID, mark Mark) error {
 				return err
 			}
 		case errChanging: // a rewind may be in flight
-			if _, err = g.do(ctx, fsm.BarrierCommand()); err != nil {
+			if _, err = rep.do(ctx, fsm.BarrierCommand()); err != nil {
 				return err
 			}
 		default:

@@ -194,16 +194,16 @@ func (p *proposer) sizeOf(set *TargetSet, raw []byte) (n, bytes int64) {
 
 // appendPartly appends to the targets that are not full. The outcome is always
 // errQueueFull.
-func (g *Group) appendPartly(p *publication) error {
+func (rep *Replica) appendPartly(p *publication) error {
 	for {
-		open, full := g.prop.split(p.set, int64(len(p.r.Value)))
+		open, full := rep.prop.split(p.set, int64(len(p.r.Value)))
 		if len(full) > 0 && p.done != nil {
 			p.done = &overflowed{to: p.done, token: p.token}
 		}
-		g.refused(full, p.r)
+		rep.refused(full, p.r)
 		switch {
 		case len(open) > 0:
-			p.set = g.Targets(open...)
+			p.set = rep.Targets(open...)
 		case p.command != nil:
 			p.set = nil // only the KV writes remain
 		default:
@@ -213,7 +213,7 @@ func (g *Group) appendPartly(p *publication) error {
 			}
 			return nil
 		}
-		if err := g.prop.append(p, g.limits.RecordBytes); err != error(errQueueFull) {
+		if err := rep.prop.append(p, rep.limits.RecordBytes); err != error(errQueueFull) {
 			return err
 		}
 	}
@@ -222,20 +222,20 @@ func (g *Group) appendPartly(p *publication) error {
 // Full returns kernel.ErrQueueFull, and dead-letters the record, if a target would
 // reject it now. An atomic publish calls it on later data groups before its first
 // append.
-func (g *Group) Full(set *TargetSet, r *kernel.Record) error {
-	_, full := g.prop.split(set, int64(len(r.Value)))
+func (rep *Replica) Full(set *TargetSet, r *kernel.Record) error {
+	_, full := rep.prop.split(set, int64(len(r.Value)))
 	if len(full) == 0 {
 		return nil
 	}
-	g.refused(full, r)
+	rep.refused(full, r)
 	return errQueueFull
 }
 
 // refused makes the dead letters of a record that full queues have refused.
-func (g *Group) refused(full []*maxLengthGuard, r *kernel.Record) {
+func (rep *Replica) refused(full []*maxLengthGuard, r *kernel.Record) {
 	for _, x := range full {
 		if x.deadLetters {
-			g.deadLetterRejected(x.share, r)
+			rep.deadLetterRejected(x.share, r)
 		}
 	}
 }

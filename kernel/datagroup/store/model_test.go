@@ -51,7 +51,7 @@ type put struct {
 
 // groupModel is the expected state of a share group.
 type groupModel struct {
-	id        GroupID
+	id        ShareGroupID
 	owner     bool
 	dying     bool           // rejected and expired records are settled only after dead-lettering
 	delivered map[place]bool // in any boot
@@ -67,7 +67,7 @@ func (m *model) init(h *history) {
 	m.puts, m.sequences = make(map[byte][]*put), make(map[PartitionID]int32)
 }
 
-func (m *model) addGroup(id GroupID, owner bool) *groupModel {
+func (m *model) addGroup(id ShareGroupID, owner bool) *groupModel {
 	for _, g := range m.groupList {
 		if g.id == id {
 			m.groups = append(m.groups, g)
@@ -227,7 +227,7 @@ func (h *history) check() {
 	h.model.checkKeys()
 	h.checkTomb()
 	h.churn.check()
-	h.pins.check()
+	h.qos2Requests.check()
 }
 
 // checkPartition checks that no confirmed record is missing, no record is unexpected or
@@ -446,12 +446,12 @@ func (m *model) dropTopic() {
 		return
 	}
 	part := PartitionID(res.IDs[0])
-	res, ok = h.do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
+	res, ok = h.do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
 	if !ok {
 		return
 	}
 	end := &ending{}
-	if _, err := h.g.Join(GroupID(res.IDs[0]), kernel.ConsumerOptions{}, end); err != nil {
+	if _, err := h.g.Join(ShareGroupID(res.IDs[0]), kernel.ConsumerOptions{}, end); err != nil {
 		h.failf("join: %v", err)
 	}
 	set := h.g.Targets(part)

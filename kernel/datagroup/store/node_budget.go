@@ -59,9 +59,9 @@ func (b *NodeBudget) leave(group *budget) {
 }
 
 // setLeading stores the term in which the group leads, or 0, and returns the previous value.
-func (g *Group) setLeading(term uint64) (before uint64) {
-	before = g.leading.Swap(term)
-	switch b := g.cfg.Budget; {
+func (rep *Replica) setLeading(term uint64) (before uint64) {
+	before = rep.leading.Swap(term)
+	switch b := rep.cfg.Budget; {
 	case b == nil:
 	case before == 0 && term != 0:
 		b.leaders.Add(1)

@@ -17,7 +17,7 @@ import (
 
 // Open opens a durable group from its newest checkpoint. Later log entries are applied
 // in the background; see WaitReady.
-func Open(cfg Config) (*Group, error) {
+func Open(cfg Config) (*Replica, error) {
 	g, store, meta, err := openState(cfg)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func Open(cfg Config) (*Group, error) {
 
 // openState makes a group and loads its checkpoint. No goroutine runs yet, and
 // it has no log.
-func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
+func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error) {
 	var none checkpoint.Meta
 	store, err := checkpoint.Open(cfg.FS, path.Join(cfg.Dir, "checkpoints"))
 	if err != nil {
@@ -78,7 +78,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
 	}
 	g := newGroup(cfg)
-	g.keyed, g.sole = keys, sole
+	g.kv, g.sole = keys, sole
 	store.Attach(g.attached)
 	for _, s := range g.shards {
 		s.ahead = readAhead
@@ -150,25 +150,25 @@ func checkLogContinues(log *wal.Group, index uint64, corrupt, alone bool) error 
 
 // checkDisk refuses publishes when the disk is low or flushes keep failing. Slow flushes
 // only delay publishers; see flushLags.
-func (g *Group) checkDisk() error {
-	if !g.disk.low.Load() && g.cfg.WAL.CheckSpace() != nil {
-		g.disk.check() // reserve the remaining log space for acks
+func (rep *Replica) checkDisk() error {
+	if !rep.disk.low.Load() && rep.cfg.WAL.CheckSpace() != nil {
+		rep.disk.check() // reserve the remaining log space for acks
 	}
-	if g.disk.refuses() {
-		g.metrics.Refused.Add(1)
+	if rep.disk.refuses() {
+		rep.metrics.Refused.Add(1)
 		return errLowDisk
 	}
-	if err := g.held(); err != nil {
+	if err := rep.held(); err != nil {
 		return err
 	}
-	if g.snapshots.Failing() && g.snapshots.Behind() {
+	if rep.snapshots.Failing() && rep.snapshots.Behind() {
 		return errFlush
 	}
 	return nil
 }
 
 // flushLags reports whether publishers should wait for flushes to catch up.
-func (g *Group) flushLags() bool { return g.snapshots.Behind() && !g.snapshots.Failing() }
+func (rep *Replica) flushLags() bool { return rep.snapshots.Behind() && !rep.snapshots.Failing() }
 
 // deferredFSM blocks calls until the group is fully constructed.
 type deferredFSM struct {

@@ -9,8 +9,8 @@ import (
 
 // do logs a command and waits for its result; see changes for the topics argument. If
 // ctx ends, the outcome is unknown. Every command may be retried.
-func (g *Group) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (fsm.CommandResult, error) {
-	ch, err := g.prop.command(body, topics...)
+func (rep *Replica) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (fsm.CommandResult, error) {
+	ch, err := rep.prop.command(body, topics...)
 	if err != nil {
 		return fsm.CommandResult{}, err
 	}
@@ -30,7 +30,7 @@ func result(ctx context.Context, ch <-chan fsm.CommandResult) (fsm.CommandResult
 // SyncAcks waits until the consumer's earlier settlements are committed. A rejected record
 // that needs a dead letter is not waited for. If the consumer's term has ended, it returns
 // CodeUnavailable, because the settlements may have been dropped.
-func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
+func (rep *Replica) SyncAcks(ctx context.Context, m *Consumer) error {
 	var committed <-chan fsm.CommandResult
 	err := error(errStopped)
 	s := m.shard
@@ -52,17 +52,17 @@ func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
 }
 
 // Ends returns the end of each partition of a topic, nil if it is not there.
-func (g *Group) Ends(id kernel.TopicID) map[PartitionID]int64 {
+func (rep *Replica) Ends(id kernel.TopicID) map[PartitionID]int64 {
 	ends := make(map[PartitionID]int64)
-	for _, p := range g.partitions(id) {
+	for _, p := range rep.partitions(id) {
 		ends[p.ID] = p.Log.End()
 	}
 	return ends
 }
 
 // Length returns the number of offsets that the partitions of a topic retain.
-func (g *Group) Length(id kernel.TopicID) (n int64) {
-	for _, p := range g.partitions(id) {
+func (rep *Replica) Length(id kernel.TopicID) (n int64) {
+	for _, p := range rep.partitions(id) {
 		n += p.Log.End() - p.Log.Start()
 	}
 	return n
@@ -70,9 +70,9 @@ func (g *Group) Length(id kernel.TopicID) (n int64) {
 
 // SizeOffsets returns, for each partition larger than keep bytes, the offset from which
 // it is within that size.
-func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int64, error) {
+func (rep *Replica) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int64, error) {
 	var cuts map[PartitionID]int64
-	for _, p := range g.partitions(id) {
+	for _, p := range rep.partitions(id) {
 		if p.Log.Bytes() <= keep {
 			continue
 		}
@@ -88,18 +88,18 @@ func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int6
 	return cuts, nil
 }
 
-func (g *Group) partitions(id kernel.TopicID) []*fsm.Partition {
-	t := g.fsm.Topic(id)
+func (rep *Replica) partitions(id kernel.TopicID) []*fsm.Partition {
+	t := rep.fsm.Topic(id)
 	if t == nil {
 		return nil
 	}
-	return g.fsm.PartitionsOf(t)
+	return rep.fsm.PartitionsOf(t)
 }
 
 // PurgeBelow archives a group's ready records below the given offsets and returns their
 // number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound.
-func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionID]int64) (int64, error) {
-	sh := g.shareGroup(id)
+func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[PartitionID]int64) (int64, error) {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return 0, fsm.GroupNotFound(id)
 	}
@@ -118,7 +118,7 @@ func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionI
 	if err != nil || n == 0 && !settling {
 		return 0, err
 	}
-	if _, err := g.do(ctx, fsm.BarrierCommand()); err != nil { // ordered after the settlements
+	if _, err := rep.do(ctx, fsm.BarrierCommand()); err != nil { // ordered after the settlements
 		return 0, err
 	}
 	return n, nil
@@ -158,8 +158,8 @@ type Progress struct {
 
 // Progress asks the shard for a group's position in each partition. Errors:
 // CodeNotFound.
-func (g *Group) Progress(id GroupID) ([]Progress, error) {
-	sh := g.shareGroup(id)
+func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return nil, fsm.GroupNotFound(id)
 	}

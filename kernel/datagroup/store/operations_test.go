@@ -11,7 +11,7 @@ import (
 
 // TestMarkIfEmpty checks that a record appended after the emptiness check prevents the mark.
 func TestMarkIfEmpty(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
 		sh := g.shareGroup(id)
 		var ends []fsm.PartitionEnd

@@ -11,7 +11,7 @@ import (
 )
 
 // numbersIn counts the records of a partition by their numbers.
-func numbersIn(t *testing.T, g *Group, id PartitionID) map[uint64]int {
+func numbersIn(t *testing.T, g *Replica, id PartitionID) map[uint64]int {
 	t.Helper()
 	p, err := g.Partition(id)
 	must(t, err)

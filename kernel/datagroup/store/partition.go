@@ -14,8 +14,8 @@ type Partition struct{ p *partition }
 
 // PartitionOf opens the partition of a topic with that number in it, on any replica:
 // CodeNotFound.
-func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) {
-	if p := g.fsm.PartitionOf(id, index); p != nil {
+func (rep *Replica) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) {
+	if p := rep.fsm.PartitionOf(id, index); p != nil {
 		return &Partition{partitionOf(p)}, nil
 	}
 	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "partition %d is not on this replica", index)
@@ -23,8 +23,8 @@ func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) 
 
 // PartitionUsage returns a partition's start offset and its size in bytes on this
 // replica, without allocating. ok is false if the partition does not exist.
-func (g *Group) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
-	return g.fsm.PartitionUsage(id, index)
+func (rep *Replica) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
+	return rep.fsm.PartitionUsage(id, index)
 }
 
 // ID returns the partition's number.

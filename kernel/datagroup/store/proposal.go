@@ -106,15 +106,15 @@ type tail struct {
 
 // batch is one record batch of a pending entry.
 type batch struct {
-	builder  record.Builder
-	raw      []byte // a pre-encoded batch, if not empty
-	targets  []PartitionID
-	set      *TargetSet // whose records may join; nil for a ready batch
-	draft    *pendingEntry
-	index    int32                 // position in the entry
-	key      kernel.IdempotencyKey // idempotency key, if any
-	sequence int32                 // see session_order.go
-	kept     int                   // bytes it holds while it waits for reuse
+	builder      record.Builder
+	raw          []byte // a pre-encoded batch, if not empty
+	targets      []PartitionID
+	set          *TargetSet // whose records may join; nil for a ready batch
+	pendingEntry *pendingEntry
+	index        int32                 // position in the entry
+	key          kernel.IdempotencyKey // idempotency key, if any
+	sequence     int32                 // see session_order.go
+	kept         int                   // bytes it holds while it waits for reuse
 
 	attributes int16 // record.AttrExpiring and record.AttrPrioritized
 }
@@ -137,7 +137,7 @@ func (d *pendingEntry) empty() bool {
 
 // open adds a batch for a set.
 func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
-	b.set, b.targets, b.draft, b.index = set, set.parts, d, int32(len(d.batches))
+	b.set, b.targets, b.pendingEntry, b.index = set, set.parts, d, int32(len(d.batches))
 	b.builder.Reset()
 	b.builder.SetAttributes(record.AttrBrokerEncoded)
 	b.attributes = 0
@@ -154,7 +154,7 @@ func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 // joinable returns the batch of set that the next record may join, or nil.
 func (d *pendingEntry) joinable(set *TargetSet) *batch {
 	b := set.batch
-	if b == nil || b.set != set || b.draft != d || set.ordered && d.ordered != b {
+	if b == nil || b.set != set || b.pendingEntry != d || set.ordered && d.ordered != b {
 		return nil
 	}
 	for _, t := range set.tails {
@@ -242,9 +242,9 @@ type setTable struct {
 
 // Targets returns the immutable, interned set of the partitions, for Append. Missing
 // partitions discard their records.
-func (g *Group) Targets(parts ...PartitionID) *TargetSet {
+func (rep *Replica) Targets(parts ...PartitionID) *TargetSet {
 	if len(parts) == 1 {
-		return g.sets.single(g, parts[0])
+		return rep.sets.single(rep, parts[0])
 	}
 	parts = slices.Clone(parts)
 	slices.Sort(parts)
@@ -253,13 +253,13 @@ func (g *Group) Targets(parts ...PartitionID) *TargetSet {
 	for _, p := range parts {
 		key = binary.BigEndian.AppendUint64(key, uint64(p))
 	}
-	t := &g.sets
+	t := &rep.sets
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s := t.sets[string(key)].Value(); s != nil {
 		return s
 	}
-	s := g.newSet(parts)
+	s := rep.newSet(parts)
 	if t.sets == nil {
 		t.sets = make(map[string]weak.Pointer[TargetSet])
 	}
@@ -269,7 +269,7 @@ func (g *Group) Targets(parts ...PartitionID) *TargetSet {
 }
 
 // single is Targets of one partition.
-func (t *setTable) single(g *Group, id PartitionID) *TargetSet {
+func (t *setTable) single(g *Replica, id PartitionID) *TargetSet {
 	t.mu.RLock()
 	s := t.one[id].Value()
 	t.mu.RUnlock()
@@ -306,12 +306,12 @@ func (t *setTable) cleanOne(id PartitionID) {
 	}
 }
 
-func (g *Group) newSet(parts []PartitionID) *TargetSet {
+func (rep *Replica) newSet(parts []PartitionID) *TargetSet {
 	s := &TargetSet{parts: parts, ordered: slices.ContainsFunc(parts, func(id PartitionID) bool {
-		p := g.partition(id)
+		p := rep.partition(id)
 		return p != nil && p.topic.Ordered
 	})}
-	p := g.prop
+	p := rep.prop
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, id := range parts {

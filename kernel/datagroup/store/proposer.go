@@ -77,7 +77,7 @@ func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	return p
 }
 
-// appendBatch is Group.AppendBatch; first is the partition of set that the
+// appendBatch is Replica.AppendBatch; first is the partition of set that the
 // batch is addressed to.
 func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, done kernel.Completion, token uint64) error {
 	n, size := p.sizeOf(set, raw)
@@ -453,41 +453,41 @@ type publication struct {
 	command []byte                // encoded KV writes, or nil
 	done    kernel.Completion
 	token   uint64
-	more    bool // see Group.AppendMore
+	more    bool // see Replica.AppendMore
 }
 
 // publish implements all single-record appends.
-func (g *Group) publish(p *publication) error {
-	err := g.prop.append(p, g.limits.RecordBytes)
+func (rep *Replica) publish(p *publication) error {
+	err := rep.prop.append(p, rep.limits.RecordBytes)
 	switch {
 	case err != error(errQueueFull):
 		return err
 	case p.key.Session == "" && !p.key.Atomic:
-		return g.appendLacking(p)
+		return rep.appendLacking(p)
 	}
 	// A rejected publish leaves its packet ID unused.
-	_, full := g.prop.split(p.set, int64(len(p.r.Value)))
-	g.refused(full, p.r)
+	_, full := rep.prop.split(p.set, int64(len(p.r.Value)))
+	rep.refused(full, p.r)
 	return err
 }
 
 // appendLacking is appendPartly, except that a full target that already has the message
 // does not reject it.
-func (g *Group) appendLacking(p *publication) error {
+func (rep *Replica) appendLacking(p *publication) error {
 	if p.key.ID == (kernel.DedupID{}) {
-		return g.appendPartly(p)
+		return rep.appendPartly(p)
 	}
-	missing := g.fsm.MissingTargets(p.set.parts, p.key.ID, g.prop.clock.wall())
+	missing := rep.fsm.MissingTargets(p.set.parts, p.key.ID, rep.prop.clock.wall())
 	switch {
 	case len(missing) > 0:
-		p.set = g.Targets(missing...)
-		if err := g.prop.append(p, g.limits.RecordBytes); err != error(errQueueFull) {
+		p.set = rep.Targets(missing...)
+		if err := rep.prop.append(p, rep.limits.RecordBytes); err != error(errQueueFull) {
 			return err
 		}
-		return g.appendPartly(p)
+		return rep.appendPartly(p)
 	case p.command != nil:
 		p.set = nil // only the KV writes remain
-		return g.prop.append(p, g.limits.RecordBytes)
+		return rep.prop.append(p, rep.limits.RecordBytes)
 	}
 	if p.done != nil {
 		p.done.Completed(p.token, kernel.Result{Offset: -1})
@@ -608,7 +608,7 @@ func (p *proposer) recycle(d *pendingEntry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, b := range d.batches {
-		b.set, b.draft, b.targets = nil, nil, nil
+		b.set, b.pendingEntry, b.targets = nil, nil, nil
 		if b.kept = max(b.builder.Size(), cap(b.raw)); p.kept+b.kept <= keepBatches {
 			p.kept += b.kept
 			p.batches = append(p.batches, b)
@@ -627,10 +627,10 @@ func (p *proposer) recycle(d *pendingEntry) {
 }
 
 // completed recycles finished proposals and releases their bytes.
-func (p *proposer) completed(flights []*proposal) {
+func (p *proposer) completed(proposals []*proposal) {
 	var bytes int64
 	p.mu.Lock()
-	for _, f := range flights {
+	for _, f := range proposals {
 		bytes += f.bytes
 		f.reset()
 		if len(p.spare) < keepDrafts {
@@ -668,7 +668,7 @@ func (p *proposer) congested() bool {
 	return p.bytes.Load() > p.shared.inFlight(p.limit) || p.flushLags()
 }
 
-// wait is Group.Wait.
+// wait is Replica.Wait.
 func (p *proposer) wait(stop <-chan struct{}) error {
 	if !p.congested() {
 		return nil

@@ -41,7 +41,7 @@ func (l *fakeLog) CheckpointMeta(uint64) (checkpoint.Meta, error) {
 
 // stepped is a volatile group on a fakeLog that the test steps manually.
 type stepped struct {
-	*Group
+	*Replica
 	log     *fakeLog
 	now     time.Time
 	index   uint64
@@ -55,7 +55,7 @@ func newStepped(t testing.TB) *stepped {
 	g.prop.log = s.log
 	g.prop.delay = func() { s.delayed++ }
 	g.shards[0].manual = true
-	s.Group = g
+	s.Replica = g
 	g.onLead(1)
 	s.step()
 	return s
@@ -242,7 +242,7 @@ func TestGroupCommit(t *testing.T) {
 func TestSettlementsAreBatched(t *testing.T) {
 	s := newStepped(t)
 	set := s.Targets(s.topic(t, 1)...)
-	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(set, numbered(0), nil, 0))
 	must(t, s.Append(set, numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
@@ -380,16 +380,16 @@ func TestBatchesAreShared(t *testing.T) {
 var appends = []struct {
 	name string
 	once bool
-	with func(*Group, *TargetSet, *kernel.Record, kernel.Completion, uint64) error
+	with func(*Replica, *TargetSet, *kernel.Record, kernel.Completion, uint64) error
 }{
-	{"plain", false, (*Group).Append},
-	{"once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	{"plain", false, (*Replica).Append},
+	{"once", true, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}, done, token)
 	}},
-	{"KV", false, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	{"KV", false, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
 	}},
-	{"KV once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	{"KV once", true, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}
 		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
 	}},

@@ -48,7 +48,7 @@ func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) { m.pinAct(qos2Request{op: fsm
 
 func (m *Consumer) pinAct(a qos2Request) {
 	m.mu.Lock()
-	m.pins = append(m.pins, a)
+	m.qos2Requests = append(m.qos2Requests, a)
 	enlist := !m.queued
 	m.queued = true
 	m.mu.Unlock()

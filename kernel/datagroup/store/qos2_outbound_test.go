@@ -88,7 +88,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	for i := range uint64(2) {
 		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
 		s.commit(len(s.log.entries)-1, 1)
@@ -105,7 +105,7 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	s.log.term = 2
 	s.onLead(2)
 	to := newSink()
-	join(t, s.Group, id, kernel.ConsumerOptions{}, to).Credit(10)
+	join(t, s.Replica, id, kernel.ConsumerOptions{}, to).Credit(10)
 	s.step()
 	if got := to.wait(t, 1); got[0].packetID != 1 {
 		t.Fatalf("deliveries = %+v, want record 1 first", got)
@@ -113,19 +113,19 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 }
 
 // orphans counts the abandoned QoS 2 deliveries that are not yet rejected.
-func (g *Group) orphans() (n int) {
-	for _, name := range g.fsm.Sessions() {
+func (rep *Replica) orphans() (n int) {
+	for _, name := range rep.fsm.Sessions() {
 		if fsm.IsAbandonedName(name) {
-			n += len(g.QoS2Deliveries(name))
+			n += len(rep.QoS2Deliveries(name))
 		}
 	}
 	return n
 }
 
 // deliveriesOf returns a session's outbound QoS 2 deliveries by packet ID.
-func (g *Group) deliveriesOf(session string) map[uint16]*kernel.QoS2Delivery {
+func (rep *Replica) deliveriesOf(session string) map[uint16]*kernel.QoS2Delivery {
 	byID := make(map[uint16]*kernel.QoS2Delivery)
-	for _, d := range g.QoS2Deliveries(session) {
+	for _, d := range rep.QoS2Deliveries(session) {
 		byID[d.PacketID] = &d
 	}
 	return byID

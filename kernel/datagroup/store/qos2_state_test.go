@@ -61,7 +61,7 @@ func pid(packetID uint16) kernel.QoS2ID {
 	return kernel.QoS2ID{PacketID: packetID, Count: uint64(packetID) + 1000}
 }
 
-func barrier(t testing.TB, g *Group) {
+func barrier(t testing.TB, g *Replica) {
 	t.Helper()
 	for range 2 { // the second call runs after all work pending at the first
 		for _, s := range g.shards {
@@ -216,11 +216,11 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 func TestBindQoS2AfterDrop(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newPinner()
-	m := join(t, s.Group, id, kernel.ConsumerOptions{Session: "c"}, to)
+	m := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
 	_, err := s.prop.command(fsm.DropTopicCommand(topicN(1), 2))
@@ -240,11 +240,11 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 func TestAcceptQoS2IsAtomic(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := GroupID(s.command(t, fsm.CreateGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newPinner()
-	m := join(t, s.Group, id, kernel.ConsumerOptions{Session: "c"}, to)
+	m := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
 	m.BindQoS2(pid(7), 0, 0)

@@ -1,90 +1,350 @@
 package store
 
 import (
-	"errors"
+	"context"
 	"fmt"
-	"io"
-	"io/fs"
+	"runtime"
 	"sync"
+	"sync/atomic"
 
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
-	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
-// SegmentFile is the raw bytes of a segment.
-type SegmentFile interface {
-	io.ReaderAt
-	io.Closer
+// Replica is this node's replica of a data group. It is safe for concurrent use. Methods
+// that wait must not be called from the group's callbacks.
+type Replica struct {
+	cfg      Config
+	limits   Limits
+	clock    clock
+	volatile bool
+
+	metrics     Metrics
+	prop        *proposer
+	out         *completer
+	deadLetters *deadLetterWorker
+	fsm         *fsm.Machine
+	shards      []*shard
+	snapshots   *snapshot.Writer // nil for an in-memory group
+	compactor   *compactor       // nil for an in-memory group
+	spiller     *spiller         // nil unless an in-memory group has a file system
+	disk        disk
+	budget      budget
+	kv          *kvstate.State
+	fetcher     *repair.Fetcher // nil for an in-memory group
+	sent        repair.SentCheckpoints
+	leadership  leadershipState
+	sole        bool                            // sole member at startup; see alone
+	raft        atomic.Pointer[raftgroup.Group] // nil: not open yet, volatile, or a simulation
+	sets        setTable
+
+	leading atomic.Uint64 // term of the leadership, 0 = none; ready follows when the shards do
+	ready   readiness
+	drivers drivers
+	close   sync.Once
+	closing func() error // ends the log under the group
 }
 
-// Raft returns the group's Raft group, nil for a volatile group.
-func (g *Group) Raft() *raftgroup.Group { return g.raft.Load() }
-
-// FullyReplicated reports whether this replica has every segment file. Reads of missing
-// segments return CodeUnavailable.
-func (g *Group) FullyReplicated() bool { return g.fsm.Log().Complete() }
-
-// OpenSegment opens a segment file for sending to a peer. The file is not deleted until
-// it is closed. The error matches fs.ErrNotExist if this replica lacks it.
-func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
-	if id == repair.CheckpointID {
-		return g.openCheckpoint()
+// newGroup makes the parts and wires them, without a log and goroutines.
+func newGroup(cfg Config) *Replica {
+	if cfg.Discards == nil {
+		cfg.Discards = kernel.NewDiscards(cfg.Logger)
 	}
-	g.sent.Touch(id, g.clock.mono())
-	r, release, err := g.fsm.Log().Send(id)
-	if err != nil {
-		return nil, 0, err
+	if cfg.Shards <= 0 {
+		cfg.Shards = runtime.GOMAXPROCS(0)
 	}
-	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release)}, r.Size(), nil
-}
-
-func (g *Group) openCheckpoint() (SegmentFile, int64, error) {
-	if g.snapshots == nil {
-		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
+	if cfg.Boot == 0 {
+		cfg.Boot = randomBoot()
 	}
-	s, err := g.snapshots.Store.Send()
-	if errors.Is(err, checkpoint.ErrNone) {
-		err = fs.ErrNotExist
+	g := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
+	g.metrics.CommitTime = newCommitHistogram(cfg.ID)
+	g.out = newCompleter(g.clock, g.metrics.CommitTime)
+	g.prop = newProposer(cfg.Boot, g.limits.InFlightBytes, g.out, g.clock)
+	g.prop.shared = cfg.Budget
+	for i := range cfg.Shards {
+		s := newShard(i, g.clock, g.prop, &g.metrics)
+		s.budget = &g.budget
+		s.log, s.deadLetters, s.discards = cfg.Logger, g.deadLetters, cfg.Discards
+		g.shards = append(g.shards, s)
 	}
-	if err != nil {
-		return nil, 0, fmt.Errorf("store: send checkpoint: %w", err)
+	g.fsm = fsm.New(fsm.Config{
+		Dispatcher: newDispatcher(g.shards), Proposer: g.prop, Completer: g.out,
+		FlushBytes: g.limits.FlushBytes, Metrics: &g.metrics.machineMetrics, Discards: cfg.Discards, Fail: g.fail,
+	})
+	for _, s := range g.shards {
+		s.isFenced = g.fsm.IsFenced
 	}
-	return s, s.Size(), nil
-}
-
-// sentSegment lets go of its segment when it is closed.
-type sentSegment struct {
-	*io.SectionReader
-	release func()
-}
-
-func (s *sentSegment) Close() error {
-	s.release()
-	return nil
-}
-
-// installer returns a function that replaces the state with a peer's checkpoint.
-func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
-	return func(r io.Reader) error {
-		w, err := g.snapshots.Store.Receive(r)
-		if err != nil {
+	g.out.failed = g.fail
+	g.out.onCompleted = func(proposals []*proposal) {
+		g.changed(proposals)
+		g.prop.completed(proposals)
+		g.disk.wrote(g.metrics.Bytes.Load())
+		if g.spiller != nil && g.spiller.due() {
+			signal(g.spiller.wake)
+		}
+	}
+	g.out.write = func(list []kvstate.Write) error {
+		if err := g.kv.Write(list); err != nil {
 			return err
 		}
-		return rg.Install(w)
+		return g.notifyKV(list)
+	}
+	g.kv = &kvstate.State{}
+	g.ready.init(g.leading.Load)
+	return g
+}
+
+// onLead begins to serve: everything committed before term has been applied.
+func (rep *Replica) onLead(term uint64) {
+	rep.onUnlead()
+	now, sequence := rep.fsm.Latest()
+	rep.clock.notBefore(now)
+	rep.setLeading(term)
+	rep.disk.led()
+	rep.prop.Reached(term)
+	rep.prop.continueSequence(sequence)
+	rep.prop.lead(term)
+	// Report readiness once the shards and the KV state have caught up.
+	left := new(atomic.Int32)
+	left.Store(int32(len(rep.shards)) + 1)
+	come := func() {
+		if left.Add(-1) == 0 {
+			rep.ready.set(term)
+		}
+	}
+	for _, s := range rep.shards {
+		s.ask(func() {
+			s.lead(term)
+			come()
+		})
+	}
+	rep.out.box.post(task{call: come})
+}
+
+// onUnlead ends serving.
+func (rep *Replica) onUnlead() {
+	if rep.setLeading(0) == 0 {
+		return
+	}
+	rep.ready.set(0)
+	rep.prop.stepDown()
+	for _, s := range rep.shards {
+		s.ask(func() { s.stepDown(errNotLeading) })
 	}
 }
 
-// attached returns the files to send after a checkpoint's payload and protects its
-// segments.
-func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
-	names, sv, err := snapshot.Attached(g.keyed, m, payload)
-	if err == nil {
-		g.sent.Keep(sv.Manifest, g.fsm.Log(), g.clock.mono())
-	}
-	return names, err
+// fail stops the group permanently after a fatal error.
+func (rep *Replica) fail(err error) {
+	rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("data group has failed")
+	rep.setLeading(0)
+	rep.ready.set(0)
+	// The caller holds state machine locks, and the callback may close the group.
+	rep.drivers.spawn(func() {
+		rep.prop.stepDown()
+		if rep.cfg.OnFailure != nil {
+			rep.cfg.OnFailure(err)
+		}
+	})
 }
 
-// Source fetches segment files from other replicas.
-type Source = repair.Source
+// Close stops the group: publishes in flight whose outcome is not known are
+// completed with CodeUnknown, consumers get Ended. Nothing is left running.
+// Idempotent.
+func (rep *Replica) Close() {
+	rep.close.Do(func() {
+		rep.finish()
+		rep.finalFlush()
+		rep.ready.close()
+		rep.prop.stop()
+		if err := rep.closing(); err != nil {
+			rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to close the Raft log")
+		}
+		rep.drivers.stop(rep)
+		rep.setLeading(0)
+		rep.cfg.Budget.leave(&rep.budget)
+		if err := rep.fsm.Log().Close(); err != nil {
+			rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to close the segment files")
+		}
+		if rep.spiller != nil {
+			rep.spiller.close()
+		}
+	})
+}
+
+// finish stops delivery and commits pending acks and delivery marks before shutdown.
+func (rep *Replica) finish() {
+	if rep.leading.Load() == 0 {
+		return
+	}
+	for range 2 { // the second call follows all work queued at the first
+		for _, s := range rep.shards {
+			s.call(s.finish)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
+	defer cancel()
+	rep.commitSettled(ctx)
+}
+
+// CommitAcks commits pending acks and waits until done or ctx ends. Call it before a
+// leadership transfer to avoid redeliveries. Consumers keep running.
+func (rep *Replica) CommitAcks(ctx context.Context) {
+	if rep.leading.Load() == 0 {
+		return
+	}
+	for range 2 { // as in finish
+		for _, s := range rep.shards {
+			s.call(func() {})
+		}
+	}
+	rep.commitSettled(ctx)
+}
+
+// commitSettled proposes the shards' settlements and waits for the commit.
+func (rep *Replica) commitSettled(ctx context.Context) {
+	if _, err := rep.do(ctx, fsm.BarrierCommand()); err != nil {
+		rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to commit pending acks; messages may be redelivered")
+	}
+}
+
+// Ready returns nil while the group leads and serves, else CodeUnavailable.
+func (rep *Replica) Ready() error { return rep.ready.err() }
+
+// WaitReady waits until the group leads and serves: the whole log has been
+// applied, to the groups and to the keyed state.
+func (rep *Replica) WaitReady(ctx context.Context) error { return rep.ready.wait(ctx) }
+
+// Metrics returns the group's counters.
+func (rep *Replica) Metrics() *Metrics { return &rep.metrics }
+
+// Append adds r to every partition of set, in the order of the calls. It
+// copies r. An error (CodeTooLarge; CodeUnavailable: not leading or stopped;
+// CodePressure: the disk is low, or Config.Hold says so; CodeLimit: far too much is in
+// flight) means that nothing happened; otherwise done.Completed(token) follows
+// exactly once, on a goroutine of the group. done may be nil; its dynamic type
+// must be comparable (a pointer). It does not wait: see Wait. A target that is
+// full and rejects (kernel.ErrQueueFull) is left out and is the outcome, perhaps from
+// within the call.
+func (rep *Replica) Append(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	return rep.publish(&publication{set: set, r: r, done: done, token: token})
+}
+
+// AppendMore is Append for a record that another one follows at once. Like a settlement,
+// it does not start a log entry by itself until settleDelay has passed.
+func (rep *Replica) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	if rep.volatile {
+		return rep.Append(set, r, done, token)
+	}
+	return rep.publish(&publication{set: set, r: r, done: done, token: token, more: true})
+}
+
+// AppendBatch adds a ready RecordBatch, which the caller has validated and the
+// group copies, to a partition. A batch with a producer id is checked when
+// applied: a repeated one completes with the offset of the first, else
+// CodeSequenceGap or CodeFenced. Errors as for Append, CodeCorrupt for bytes that
+// are not exactly one batch, and CodeLimit for a full group that rejects.
+// If p takes the batch, so do the partitions in also; it is stored once.
+func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64, also ...PartitionID) error {
+	if len(batch) > rep.limits.RecordBytes {
+		return errTooLarge
+	}
+	if err := fsm.CheckBatch(batch); err != nil {
+		return kernel.Errorf(kernel.CodeCorrupt, "batch", "", "%v", err)
+	}
+	var parts [2]PartitionID
+	set := rep.Targets(append(append(parts[:0], p), also...)...)
+	return rep.prop.appendBatch(set, p, batch, done, token)
+}
+
+// Wait holds a publisher back while more bytes are in flight than the budget
+// allows or flushes lag, at most two seconds or until stop is closed.
+// It returns CodeUnavailable if the group has stopped.
+func (rep *Replica) Wait(stop <-chan struct{}) error { return rep.prop.wait(stop) }
+
+// Topics lists the topics in the group.
+func (rep *Replica) Topics() []TopicInfo { return rep.fsm.TopicInfos() }
+
+// Groups lists the share groups in the group.
+func (rep *Replica) Groups() []ShareGroupInfo { return rep.fsm.GroupInfos() }
+
+// Published returns how many records were appended to a topic since the
+// process started (replayed ones included).
+func (rep *Replica) Published(id kernel.TopicID) uint64 {
+	if t := rep.topic(id); t != nil {
+		return t.Published.Load()
+	}
+	return 0
+}
+
+// Stats returns the state of a share group: records available, records held,
+// members (pull members not counted), and how many records were delivered
+// and settled since the process started. Zeros if it does not exist. It is
+// cheap.
+func (rep *Replica) Stats(id ShareGroupID) (ready, held int64, consumers int, delivered, settled uint64) {
+	sh := rep.shareGroup(id)
+	if sh == nil {
+		return 0, 0, 0, 0, 0
+	}
+	st := &sh.stat
+	ready = st.ready.Load()
+	if seen := st.seen.Load(); seen >= 0 {
+		ready += max(0, sh.topic.Ends.Load()-seen)
+	}
+	return ready, st.held.Load(), int(st.consumers.Load()), st.delivered.Load(), st.settled.Load()
+}
+
+// Count is an exact Stats. It asks the shard, so it includes all completed publishes and
+// earlier acks.
+func (rep *Replica) Count(id ShareGroupID) (ready, held int64, consumers int) {
+	sh := rep.shareGroup(id)
+	if sh == nil {
+		return 0, 0, 0
+	}
+	s := sh.topic.shard
+	s.call(func() { // earlier acks are processed first
+		if !sh.gone {
+			sh.extend()
+			if s.touch(sh); sh.enforced {
+				s.enforceLimits(sh)
+			}
+			sh.publish()
+		}
+	})
+	return sh.stat.ready.Load(), sh.stat.held.Load(), int(sh.stat.consumers.Load())
+}
+
+// Join adds a consumer to a share group. to may be nil for a pull consumer. Errors:
+// CodeNotFound, CodeAccessRefused (exclusive conflict).
+func (rep *Replica) Join(id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+	return rep.JoinFrom(0, id, opt, to)
+}
+
+// JoinFrom is Join for a consumer that ends with a client's connection, as do the connection's
+// other consumers.
+func (rep *Replica) JoinFrom(conn kernel.ConnectionID, id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+	sh := rep.shareGroup(id)
+	if sh == nil {
+		return nil, fsm.GroupNotFound(id)
+	}
+	if to == nil && !opt.Pull && !opt.Fetches {
+		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.Address().Group, "a push consumer needs a receiver")
+	}
+	var m *Consumer
+	err := error(errStopped)
+	s := sh.topic.shard
+	s.call(func() { m, err = s.join(sh, conn, opt, to) })
+	return m, err
+}
+
+// Partition opens a partition for reading: CodeNotFound.
+func (rep *Replica) Partition(id PartitionID) (*Partition, error) {
+	p := rep.partition(id)
+	if p == nil {
+		return nil, kernel.Errorf(kernel.CodeNotFound, "partition", fmt.Sprint(id), "not found in the data group")
+	}
+	return &Partition{p}, nil
+}

@@ -1,281 +1,61 @@
 package store
 
 import (
-	"bytes"
-	"errors"
-	"io/fs"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// lag stops a follower and publishes until the leader has truncated its log, so that the
-// follower needs a checkpoint. It returns the node indexes.
-func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other int) {
-	c.t.Helper()
-	lead = c.leader()
-	away, other = (lead+1)%3, (lead+2)%3
-	c.stop(away)
-	g := c.nodes[lead]
-	for made := g.Metrics().Checkpoints.Load(); g.Metrics().Checkpoints.Load() < made+4; records += 50 {
-		publish(c.t, g, g.Targets(parts...), records, records+50)
-		waitForFlushes(c.t, g)
-	}
-	return lead, away, other
+// both runs a test on a volatile and on a durable group.
+func both(t *testing.T, test func(t *testing.T, g *Replica)) {
+	t.Run("volatile", func(t *testing.T) { test(t, volatileGroup(t, Limits{})) })
+	t.Run("durable", func(t *testing.T) {
+		n := newNode(t, vfstest.NewMem(), "data")
+		g := n.open()
+		defer n.close(g)
+		test(t, g)
+	})
 }
 
-// TestLaggingReplica checks that a lagging follower installs a checkpoint, reports
-// missing records as unavailable, resumes interrupted segment fetches and converges.
-func TestLaggingReplica(t *testing.T) {
-	slow.Skip(t)
-	c := newCluster(t, Limits{FlushBytes: 16 << 10})
-	defer c.close()
-	g := c.nodes[c.leader()]
-	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
-	publish(t, g, g.Targets(parts...), 0, 100)
-	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(60)
-	s.wait(t, 60)
-	m.Settle(kernel.Accept, 0, 0, 39)
-	m.Leave()
-
-	c.source.set(func() { c.source.block = true })
-	lead, away, other := c.lag(parts, 100)
-	c.start(away)
-	late := c.nodes[away]
-	c.waitApplied(lead, other)
-	waitFor(t, "a checkpoint", func() bool { return late.fsm.Log().OldestNeededIndex() > 1 && !late.FullyReplicated() })
-	p, err := late.Partition(parts[0])
-	must(t, err)
-	_, err = p.Read(0, 1, nil)
-	code(t, err, kernel.CodeUnavailable)
-	missing := late.fsm.Log().Missing()
-	if _, _, err := late.OpenSegment(missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("OpenSegment of a missing segment = %v, want ErrNotExist", err)
-	}
-	if !c.nodes[lead].sent.Any() && !c.nodes[other].sent.Any() {
-		t.Fatal("no peer retains the segments of the sent checkpoint")
-	}
-	if !late.fetcher.Urgent.Load() {
-		t.Fatal("read of a missing segment did not prioritize the fetch")
-	}
-
-	c.source.set(func() { c.source.block, c.source.cut = false, 5000 })
-	c.sameState(lead, away, other)
-	resumed := 0
-	c.source.set(func() {
-		for _, from := range c.source.from {
-			if from > 0 {
-				resumed++
+func TestPublishDeliverSettle(t *testing.T) {
+	both(t, func(t *testing.T, g *Replica) {
+		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
+		set := g.Targets(parts...)
+		for n, res := range publish(t, g, set, 0, 100) {
+			if res.Err != nil || res.Offset != int64(n) {
+				t.Fatalf("publish %d = %+v, want success at that offset", n, res)
 			}
 		}
-	})
-	if n := late.Metrics().Repair.Pulled.Load(); resumed == 0 || n < uint64(len(missing)) {
-		t.Fatalf("fetched %d of %d segments with %d resumed transfers, want all and at least 1", n, len(missing), resumed)
-	}
-	if v, err := late.Get([]byte("k")); err != nil || string(v) != "v" {
-		t.Fatalf("Get(k) = %q, %v, want v", v, err)
-	}
-	p, err = late.Partition(parts[0]) // a newer checkpoint may have invalidated the handle
-	must(t, err)
-	_, err = p.Read(0, 1, nil)
-	must(t, err)
-}
-
-// TestIncompleteReplicaTransfersLeadership elects a replica that lacks segments. It must
-// transfer leadership or, if no peer is fully replicated, lead and delay the affected
-// deliveries.
-func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
-	slow.Skip(t)
-	c := newCluster(t, Limits{FlushBytes: 16 << 10})
-	defer c.close()
-	g := c.nodes[c.leader()]
-	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	c.source.set(func() { c.source.block = true })
-	lead, away, other := c.lag(parts, 0)
-	c.start(away)
-	late := c.nodes[away]
-	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
-	c.waitApplied(lead, away)
-	c.elect(away)
-	next := c.leader(lead, other)
-	if late.Ready() == nil {
-		t.Fatal("replica with missing segments is ready as leader")
-	}
-
-	// No peer reports being fully replicated, so the replica must lead.
-	c.source.set(func() { c.source.none = true })
-	c.waitApplied(next, away)
-	c.pass(away)
-	s := newSink()
-	m := join(t, late, id, kernel.ConsumerOptions{}, s)
-	m.Credit(1000)
-	waitFor(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
-	if _, _, _ = late.Count(id); len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
-		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
-	}
-	c.source.set(func() { c.source.block = false })
-	for i, d := range s.wait(t, 150) {
-		if d.packetID != uint64(i) {
-			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
+		if ready, held, consumers, _, _ := g.Stats(id); ready != 100 || held != 0 || consumers != 0 {
+			t.Fatalf("before Join: %d ready, %d unacked, %d consumers, want 100, 0, 0", ready, held, consumers)
 		}
-	}
-	m.Leave()
-}
-
-// corrupt overwrites part of a segment of replica i.
-func (c *cluster) corrupt(i int, id uint64) {
-	c.t.Helper()
-	f, err := c.disks[i].OpenFile("data/" + c.peers[i].ID + "/segments/" + log.SegmentName(id))
-	must(c.t, err)
-	_, err = f.WriteAt(bytes.Repeat([]byte{0xff}, 64), 300) // longer than any region without a checksum
-	must(c.t, errors.Join(err, f.Close()))
-}
-
-// unread returns the first unreadable offset and its error.
-func unread(p *Partition) (at int64, err error) {
-	for _, end := p.Bounds(); at < end; at++ {
-		if _, err := p.Read(at, 1, nil); err != nil {
-			return at, err
-		}
-	}
-	return at, nil
-}
-
-// TestCorruptSegmentIsRefetched checks that corruption found by a consumer, a reader or
-// the scrubber is repaired from a peer without loss.
-func TestCorruptSegmentIsRefetched(t *testing.T) {
-	c := newCluster(t, Limits{FlushBytes: 16 << 10})
-	defer c.close()
-	lead := c.leader()
-	g := c.nodes[lead]
-	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	records := uint64(0)
-	for g.Metrics().Checkpoints.Load() < 4 {
-		publish(t, g, g.Targets(parts...), records, records+50)
-		records += 50
-		waitForFlushes(t, g)
-	}
-	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
-	var had [3]uint64 // segments already fetched because of lag
-	for i, n := range c.nodes {
-		waitFor(t, "segments", func() bool { return len(n.fsm.Log().Segments()) >= 3 && n.FullyReplicated() })
-		had[i] = n.Metrics().Repair.Pulled.Load()
-	}
-	segments := g.fsm.Log().Segments()
-	c.corrupt(lead, segments[0].ID)
-	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(100)
-	for i, d := range s.wait(t, 100) {
-		if d.packetID != uint64(i) {
-			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
-		}
-	}
-	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Repair.Pulled.Load() != had[lead]+1 {
-		t.Fatalf("got %d records lost and %d segments fetched in total, want no loss and one new fetch", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
-	}
-
-	follower := (lead + 1) % 3
-	f := c.nodes[follower]
-	c.corrupt(follower, segments[1].ID)
-	scrub := newScrubber(f, f.drivers.sleep)
-	scrub.rate = 1 << 30
-	must(t, scrub.pass())
-	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+1 })
-
-	c.corrupt(follower, segments[2].ID)
-	p, err := f.Partition(parts[0])
-	must(t, err)
-	at, err := unread(p)
-	code(t, err, kernel.CodeUnavailable)
-	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+2 })
-	_, err = p.Read(at, 1, nil)
-	must(t, err)
-
-	// A segment that is corrupt on all replicas is reported as lost.
-	third := c.nodes[(lead+2)%3]
-	for i := range c.nodes {
-		c.corrupt(i, segments[0].ID)
-	}
-	c.source.set(func() { c.source.nowhere = true })
-	q, err := third.Partition(parts[0])
-	must(t, err)
-	at, err = unread(q)
-	code(t, err, kernel.CodeUnavailable)
-	waitFor(t, "Read to return CodeCorrupt", func() bool {
-		_, err := q.Read(at, 1, nil)
-		return kernel.CodeOf(err) == kernel.CodeCorrupt
-	})
-	if d, ok := q.CheckCorrupt(at); !ok || !d.Alone || !d.Permanent {
-		t.Fatalf("CheckCorrupt = %+v, %v, want permanent corruption with no other copy", d, ok)
-	}
-	m.Leave()
-}
-
-// TestMissingSegmentsDeletedOnPeers checks that a replica installs a newer checkpoint
-// when all peers have deleted the segments it lacks.
-func TestMissingSegmentsDeletedOnPeers(t *testing.T) {
-	slow.Skip(t)
-	for range 5 {
-		if goneSegments(t) {
-			return
-		}
-		t.Log("replica caught up without a new checkpoint; retrying")
-	}
-	t.Fatal("setup: no attempt made the replica install a new checkpoint")
-}
-
-// goneSegments reports whether the replica needed a new checkpoint. On a busy machine it
-// may apply the segments' deletion before it requests them.
-func goneSegments(t *testing.T) bool {
-	c := newCluster(t, Limits{FlushBytes: 16 << 10})
-	defer c.close()
-	g := c.nodes[c.leader()]
-	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
-	c.source.set(func() { c.source.block = true })
-	lead, away, other := c.lag(parts, 0)
-	c.start(away)
-	late := c.nodes[away]
-	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
-	missing := late.fsm.Log().Missing()
-
-	g = c.nodes[lead]
-	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
-	m.Credit(1 << 20)
-	p, err := g.Partition(parts[0])
-	must(t, err)
-	records := uint64(1 << 32)
-	gone := func() bool {
-		publish(t, g, g.Targets(parts...), records, records+50)
-		records += 50
-		for _, i := range []int{lead, other} {
-			c.nodes[i].sent.Expire(1 << 62)
-			for _, lost := range missing {
-				if f, _, err := c.nodes[i].OpenSegment(lost.ID); err == nil {
-					must(t, f.Close())
-					return false
-				}
+		s := newSink()
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
+		m.Credit(60)
+		for i, d := range s.wait(t, 60) {
+			if d.packetID != uint64(i) || d.offset != int64(i) || d.acquired != 1 || d.redelivered {
+				t.Fatalf("delivery %d = %+v, want the first delivery of that record", i, d)
 			}
 		}
-		return true
-	}
-	waitFor(t, "peers to delete the segments", gone)
-	if start, _ := p.Bounds(); start == 0 || late.FullyReplicated() {
-		t.Fatal("setup: want a trimmed partition and a replica with missing segments")
-	}
-	c.source.set(func() { c.source.block = false })
-	c.sameState(lead, away, other)
-	if late.Metrics().Repair.Rebased.Load() == 0 {
-		return false
-	}
-	c.pass(away)
-	publish(t, late, late.Targets(parts...), 1<<40, 1<<40+20)
-	c.sameState(away, lead, other)
-	return true
+		m.Settle(kernel.Accept, 0, 0, 49)
+		m.Credit(50)
+		s.wait(t, 100)
+		if left := m.Leave(); left != 0 {
+			t.Fatalf("Leave = %d remaining consumers, want 0", left)
+		}
+		ready, held, _, delivered, settled := g.Stats(id)
+		if ready != 50 || held != 0 || delivered != 100 || settled != 50 {
+			t.Fatalf("after Leave: %d ready, %d unacked, %d delivered, %d settled, want 50, 0, 100, 50", ready, held, delivered, settled)
+		}
+		s2 := newSink()
+		m2 := join(t, g, id, kernel.ConsumerOptions{}, s2)
+		m2.Credit(1000)
+		for i, d := range s2.wait(t, 50) {
+			if d.packetID != uint64(50+i) || d.acquired != 2 || !d.redelivered {
+				t.Fatalf("delivery %d after Leave = %+v, want second deliveries in order from record 50", i, d)
+			}
+		}
+		m2.Leave()
+	})
 }

@@ -30,7 +30,7 @@ type cluster struct {
 	disks  []*vfstest.Fault
 	keys   []*kv.Store
 	wals   []*wal.WAL
-	nodes  []*Group // nil while a node is down
+	nodes  []*Replica // nil while a node is down
 	source source
 }
 
@@ -41,7 +41,7 @@ func newCluster(t testing.TB, limits Limits) *cluster {
 		id := fmt.Sprint("n", i)
 		c.peers = append(c.peers, raftgroup.Server{ID: id, Address: id})
 	}
-	c.wals, c.nodes = make([]*wal.WAL, 3), make([]*Group, 3)
+	c.wals, c.nodes = make([]*wal.WAL, 3), make([]*Replica, 3)
 	for i := range 3 {
 		keys, err := kv.OpenMemory()
 		must(t, err)

@@ -94,7 +94,7 @@ func TestRedeliveredFlagAfterRestart(t *testing.T) {
 
 // marks reopens the group, consumes all records and checks that only the first
 // redelivered of them have the flag.
-func marks(t *testing.T, n *node, id GroupID, redelivered, all int) {
+func marks(t *testing.T, n *node, id ShareGroupID, redelivered, all int) {
 	t.Helper()
 	g := n.open()
 	defer n.close(g)
@@ -162,11 +162,11 @@ func TestFlushUnderLoad(t *testing.T) {
 // TestRetentionUsed checks that records are deleted only once all owner groups have
 // settled them.
 func TestRetentionUsed(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
-		other := group(t, g, GroupSpec{Address: kernel.GroupAddress{Tenant: "/", Group: "o", Topic: "q1"}, Topic: topicN(1), Owner: true, FromStart: true})
+		other := group(t, g, ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: "o", Topic: "q1"}, Topic: topicN(1), Owner: true, FromStart: true})
 		publish(t, g, g.Targets(parts...), 0, 2000)
-		take := func(id GroupID) {
+		take := func(id ShareGroupID) {
 			s := newSink()
 			m := join(t, g, id, kernel.ConsumerOptions{}, s)
 			m.Credit(2000)
@@ -325,7 +325,7 @@ func TestProducerWithFurtherTarget(t *testing.T) {
 // TestCloseWhilePublishing checks that every accepted publish completes exactly once.
 func TestCloseWhilePublishing(t *testing.T) {
 	for round := range 6 {
-		var g *Group
+		var g *Replica
 		n := newNode(t, vfstest.NewMem(), "data")
 		n.limits.InFlightBytes = 64 << 10
 		if round%2 == 0 {

@@ -327,12 +327,12 @@ func (p *proposer) changed(id kernel.TopicID) {
 
 // changed ends the changes of resolved proposals in their shards, which have already
 // received the events.
-func (g *Group) changed(flights []*proposal) {
-	for _, f := range flights {
+func (rep *Replica) changed(proposals []*proposal) {
+	for _, f := range proposals {
 		for _, id := range f.changes {
-			t := g.topic(id)
+			t := rep.topic(id)
 			if t == nil || !t.shard.ask(func() { t.shard.changed(id) }) {
-				g.prop.changed(id)
+				rep.prop.changed(id)
 			}
 		}
 	}
@@ -415,12 +415,12 @@ func (p *proposer) retry(f *proposal) {
 }
 
 // belowEnd reports whether a new group may start before the log end.
-func belowEnd(s *GroupSpec) bool {
+func belowEnd(s *ShareGroupSpec) bool {
 	return s.FromStart && s.Start.Kind == 0 || s.Start.Kind != 0 && s.Start.Kind != kernel.AtEnd
 }
 
 // changedTopics lists the topics that a new group changes.
-func changedTopics(s *GroupSpec) []kernel.TopicID {
+func changedTopics(s *ShareGroupSpec) []kernel.TopicID {
 	if !belowEnd(s) {
 		return nil // any trim is below its start
 	}

@@ -22,7 +22,7 @@ import (
 
 // applyAt applies an entry from another node that was proposed at ms. Its section is a
 // command, or else one record for partition 1.
-func applyAt(g *Group, ms int64, command []byte) {
+func applyAt(g *Replica, ms int64, command []byte) {
 	data := entry.Header{Time: ms}.Append(nil)
 	if command != nil {
 		data = entry.AppendCommandSection(data, command)
@@ -86,7 +86,7 @@ func TestTrimRetriedAfterFailover(t *testing.T) {
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.RetainUsed, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
+	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
 	trims := func() int {
 		g.tick()
 		g.step()
@@ -119,7 +119,7 @@ func (s *stepped) installEmpty(t *testing.T) {
 func TestHandlesAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
-	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
@@ -138,7 +138,7 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
-	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.onUnlead()
@@ -170,7 +170,7 @@ func wide(k uint64) *kernel.Record {
 	return r
 }
 
-func publishWide(t *testing.T, g *Group, set *TargetSet, n int) {
+func publishWide(t *testing.T, g *Replica, set *TargetSet, n int) {
 	t.Helper()
 	a := newAnswers()
 	for k := range uint64(n) {
@@ -184,7 +184,7 @@ func publishWide(t *testing.T, g *Group, set *TargetSet, n int) {
 }
 
 // eventually ticks the group until ok returns true.
-func eventually(t *testing.T, g *Group, what string, ok func() bool) {
+func eventually(t *testing.T, g *Replica, what string, ok func() bool) {
 	t.Helper()
 	for ctx := soon(t); !ok(); {
 		g.tick()
@@ -333,7 +333,7 @@ func newChanging(t *testing.T, owner bool) *changing {
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
 	must(t, g.Append(g.Targets(id), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
+	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
 	g.part, g.applied = g.partition(id), len(g.log.entries)
 	g.now = g.now.Add(time.Minute)
 	return g
@@ -369,7 +369,7 @@ func changesOfTopics() map[string]struct {
 	owner bool // the existing group is an owner and has settled the record
 	make  func(g *changing)
 } {
-	spec := GroupSpec{Address: kernel.QueueAddress("/", "new"), Topic: topicN(1), Owner: true, FromStart: true}
+	spec := ShareGroupSpec{Address: kernel.QueueAddress("/", "new"), Topic: topicN(1), Owner: true, FromStart: true}
 	at := spec
 	at.FromStart, at.Start = false, kernel.Position{Kind: kernel.AtOffset}
 	type way = struct {

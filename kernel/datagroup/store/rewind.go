@@ -13,29 +13,29 @@ import (
 // Rewind durably moves a group in every partition. Earlier records become settled, later
 // ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
 // deliveries are ignored. Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
-func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) error {
-	sh := g.shareGroup(id)
+func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) error {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return fsm.GroupNotFound(id)
 	}
-	offsets, err := g.positions(sh.topic, to)
+	offsets, err := rep.positions(sh.topic, to)
 	if err != nil {
 		return err
 	}
-	return g.seek(ctx, sh, offsets)
+	return rep.seek(ctx, sh, offsets)
 }
 
 // RewindPartitions is Rewind for the given partitions only. Offsets are clamped to the
 // bounds of the log.
-func (g *Group) RewindPartitions(ctx context.Context, id GroupID, offsets map[int32]int64) error {
-	sh := g.shareGroup(id)
+func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) error {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return fsm.GroupNotFound(id)
 	}
-	return g.seek(ctx, sh, offsets)
+	return rep.seek(ctx, sh, offsets)
 }
 
-func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int64) error {
+func (rep *Replica) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int64) error {
 	s := sh.topic.shard
 	var want []uint64
 	var moved <-chan fsm.CommandResult
@@ -60,8 +60,8 @@ func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int6
 }
 
 // positions resolves a position to an offset per partition.
-func (g *Group) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
-	parts := g.fsm.PartitionsOf(&t.Topic)
+func (rep *Replica) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
+	parts := rep.fsm.PartitionsOf(&t.Topic)
 	out := make(map[int32]int64, len(parts))
 	for _, p := range parts {
 		at, err := (&Partition{partitionOf(p)}).Offset(to)

@@ -33,7 +33,7 @@ type scrubber struct {
 	logger  zerolog.Logger
 }
 
-func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
+func newScrubber(g *Replica, sleep func(time.Duration) bool) *scrubber {
 	s := &scrubber{part: g.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
 	s.log = func() *log.Log { // installing a checkpoint replaces the log
 		g.fsm.Lock()

@@ -13,7 +13,7 @@ import (
 
 // scrubbed is a group with three segments whose scrubber the test runs manually.
 type scrubbed struct {
-	g     *Group
+	g     *Replica
 	fs    *vfstest.Fault
 	mu    sync.Mutex
 	found []CorruptRange

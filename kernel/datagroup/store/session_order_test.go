@@ -11,12 +11,12 @@ import (
 )
 
 // sessionTopics creates ordered topics, each with a group of one session.
-func sessionTopics(t *testing.T, g *Group, n byte) (parts []PartitionID, groups []GroupID) {
+func sessionTopics(t *testing.T, g *Replica, n byte) (parts []PartitionID, groups []ShareGroupID) {
 	for i := range n {
 		ids, err := g.CreatePartitions(soon(t), topicN(i+1), []PartitionSpec{{Retention: kernel.RetainUsed, Ordered: true}}, 1)
 		must(t, err)
 		addr := kernel.SessionAddress("/", "device", kernel.Filter, fmt.Sprint("t", i))
-		parts, groups = append(parts, ids[0]), append(groups, group(t, g, GroupSpec{Address: addr, Topic: topicN(i + 1), Owner: true}))
+		parts, groups = append(parts, ids[0]), append(groups, group(t, g, ShareGroupSpec{Address: addr, Topic: topicN(i + 1), Owner: true}))
 	}
 	return parts, groups
 }

@@ -85,12 +85,12 @@ func (r *recording) look(h *history) {
 	r.digests[h.g.fsm.Index()] = d
 }
 
-func digestOf(g *Group) (d digest, err error) {
+func digestOf(g *Replica) (d digest, err error) {
 	var all [][]snapshot.Window
 	for _, s := range g.shards {
 		all = append(all, s.durable())
 	}
-	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.Snapshot().AppendTo(nil)), xxhash.Sum64(snapshot.AppendWindows(nil, all)), g.keyed.Sum()
+	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.Snapshot().AppendTo(nil)), xxhash.Sum64(snapshot.AppendWindows(nil, all)), g.kv.Sum()
 	sum := xxhash.New()
 	for _, id := range g.partitionIDs() {
 		p := g.partition(id).Log
@@ -125,7 +125,7 @@ type shadow struct {
 	disk   *vfstest.MemFS
 	wal    *wal.WAL
 	store  *checkpoint.Store
-	g      *Group
+	g      *Replica
 	terms  map[uint64]uint64
 	base   uint64 // index before the first log entry
 	ahead  uint64 // highest index the KV state may include
@@ -157,7 +157,7 @@ func (s *shadow) open() {
 		sh.manual = true
 	}
 	g.prop.log, g.snapshots.Raft = s, s
-	g.under.onDeadLetters = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
+	g.deadLetters.onDeadLetters = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
 	s.g, s.store, s.base = g, store, meta.Index
 	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
 }

@@ -56,7 +56,7 @@ type shard struct {
 	refilling         refillWaits
 	dues              dueHeap
 	sessions          map[string]*sessionOrder // by tenant and group name
-	under             *deadLetterWorker
+	deadLetters       *deadLetterWorker
 	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
 	holding           []*shareGroup // groups that may have held dead letters
 
@@ -67,9 +67,9 @@ type shard struct {
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
-	paused            bool // see Group.PauseDelivery
+	paused            bool // see Replica.PauseDelivery
 	finished          bool // nothing is delivered any more
-	electionsDeferred bool // see Group.DeferElections
+	electionsDeferred bool // see Replica.DeferElections
 
 	fetcher *repair.Fetcher // nil for an in-memory group
 	lease   func() int64    // see raftgroup.Group.Lease; nil without peers
@@ -239,17 +239,17 @@ func (s *shard) queue(sh *shareGroup) {
 
 // processRequests applies a consumer's queued credit and acks.
 func (s *shard) processRequests(m *Consumer, now int64) {
-	credit, acks, pins := m.fetch()
+	credit, acks, qos2Requests := m.fetch()
 	sh := m.share
 	if sh.gone || sh.consumers[m.id] != m {
-		s.handleQoS2(m, pins, now) // finish started QoS 2 exchanges
+		s.handleQoS2(m, qos2Requests, now) // finish started QoS 2 exchanges
 		s.leavePrefetch(m)
 		return
 	}
 	for i := range acks {
 		s.settle(m, &acks[i], now)
 	}
-	s.handleQoS2(m, pins, now)
+	s.handleQoS2(m, qos2Requests, now)
 	if m.units != nil {
 		s.credited(m, credit)
 		return

@@ -111,7 +111,9 @@ func shareGroupOf(g *fsm.ShareGroup) *shareGroup {
 	return g.Dispatch.(*shareGroup)
 }
 
-func (g *Group) shareGroup(id GroupID) *shareGroup { return shareGroupOf(g.fsm.ShareGroup(id)) }
+func (rep *Replica) shareGroup(id ShareGroupID) *shareGroup {
+	return shareGroupOf(rep.fsm.ShareGroup(id))
+}
 
 // window returns the window on a partition, or nil.
 func (s *shareGroup) window(index int32) *window {
@@ -205,5 +207,5 @@ func removeShare(list []*shareGroup, s *shareGroup) []*shareGroup {
 }
 
 func searchShare(list []*shareGroup, s *shareGroup) (int, bool) {
-	return slices.BinarySearchFunc(list, s.ID, func(x *shareGroup, id GroupID) int { return cmp.Compare(x.ID, id) })
+	return slices.BinarySearchFunc(list, s.ID, func(x *shareGroup, id ShareGroupID) int { return cmp.Compare(x.ID, id) })
 }

@@ -18,7 +18,7 @@ func code(t *testing.T, err error, want kernel.Code) {
 }
 
 func TestConsumersShareRecords(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 3, kernel.RetainDay)
 		a, b := newSink(), newSink()
 		ma, mb := join(t, g, id, kernel.ConsumerOptions{}, a), join(t, g, id, kernel.ConsumerOptions{}, b)
@@ -82,7 +82,7 @@ func TestExclusive(t *testing.T) {
 }
 
 func TestAcquire(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		take := func(n int) (list []got, ready int64) {
@@ -125,7 +125,7 @@ func TestAcquire(t *testing.T) {
 }
 
 func TestStopKeepsUnackedDeliveries(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
 		m := join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -149,7 +149,7 @@ func TestStopKeepsUnackedDeliveries(t *testing.T) {
 }
 
 func TestAutoSettle(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
 		m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
@@ -164,10 +164,10 @@ func TestAutoSettle(t *testing.T) {
 }
 
 func TestDeliveryLimit(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
-		id := group(t, g, GroupSpec{
-			Address: kernel.GroupAddress{Tenant: "/", Group: "limited", Topic: "q1"}, Topic: topicN(1), FromStart: true,
+		id := group(t, g, ShareGroupSpec{
+			Address: kernel.ShareGroupAddress{Tenant: "/", Group: "limited", Topic: "q1"}, Topic: topicN(1), FromStart: true,
 			Limits: limited(func(l *kernel.Limits) { l.DeliveryLimit = 2 }),
 		})
 		publish(t, g, g.Targets(parts...), 0, 1)
@@ -190,7 +190,7 @@ func TestDeliveryLimit(t *testing.T) {
 }
 
 func TestExpiry(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		set := g.Targets(parts...)
 		a := newAnswers()
@@ -223,7 +223,7 @@ func TestExpiry(t *testing.T) {
 }
 
 func TestPurge(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 30)
 		s := newSink()
@@ -255,7 +255,7 @@ func TestPurge(t *testing.T) {
 }
 
 func TestDropWhileDelivering(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		for i := range byte(5) {
 			parts, id := queue(t, g, 1+i, 1, kernel.RetainDay)
 			set := g.Targets(parts...)
@@ -296,10 +296,10 @@ func TestDropWhileDelivering(t *testing.T) {
 }
 
 func TestGroupStartsAtEnd(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts...), 0, 10)
-		spec := GroupSpec{Address: kernel.GroupAddress{Tenant: "/", Group: "late", Topic: "q1"}, Topic: topicN(1)}
+		spec := ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: "late", Topic: "q1"}, Topic: topicN(1)}
 		id := group(t, g, spec)
 		if again := group(t, g, spec); again != id {
 			t.Fatalf("repeated CreateGroup returned IDs %d and %d, want the same", id, again)
@@ -321,7 +321,7 @@ func TestGroupStartsAtEnd(t *testing.T) {
 // TestBatchWithGapAndControlRecord checks that consumers skip offset gaps and control
 // records in pre-encoded batches.
 func TestBatchWithGapAndControlRecord(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
 		var b record.Builder
@@ -362,7 +362,7 @@ func must(t testing.TB, err error) {
 }
 
 func TestReaders(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 		p, err := g.Partition(parts[0])
 		must(t, err)
@@ -413,7 +413,7 @@ func TestReaders(t *testing.T) {
 }
 
 func TestListings(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		for i := range byte(3) {
 			queue(t, g, i, int(i)+1, kernel.RetainUsed)
 		}
@@ -444,12 +444,12 @@ func TestListings(t *testing.T) {
 }
 
 func TestManyShareGroupsOnOneTopic(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
 		sinks := make([]*sink, 50)
 		consumers := make([]*Consumer, 50)
 		for i := range sinks {
-			id := group(t, g, GroupSpec{Address: kernel.SessionAddress("/", fmt.Sprint(i), kernel.Plain, "q1"), Topic: topicN(1), Owner: true})
+			id := group(t, g, ShareGroupSpec{Address: kernel.SessionAddress("/", fmt.Sprint(i), kernel.Plain, "q1"), Topic: topicN(1), Owner: true})
 			sinks[i] = newSink()
 			consumers[i] = join(t, g, id, kernel.ConsumerOptions{}, sinks[i])
 			consumers[i].Credit(1000)

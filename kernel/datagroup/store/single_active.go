@@ -5,13 +5,13 @@ import "github.com/trivium-mq/trivium/kernel"
 // DeferElections stops the election of single active consumers until ResumeElections or the
 // end of term, so that the consumer that was active at the previous leader can rejoin. That
 // consumer is elected at once.
-func (g *Group) DeferElections(term uint64) { g.deferElections(term, true) }
+func (rep *Replica) DeferElections(term uint64) { rep.deferElections(term, true) }
 
 // ResumeElections reverses DeferElections.
-func (g *Group) ResumeElections(term uint64) { g.deferElections(term, false) }
+func (rep *Replica) ResumeElections(term uint64) { rep.deferElections(term, false) }
 
-func (g *Group) deferElections(term uint64, deferred bool) {
-	for _, s := range g.shards {
+func (rep *Replica) deferElections(term uint64, deferred bool) {
+	for _, s := range rep.shards {
 		s.ask(func() { // later joins queue behind it
 			if s.term == term {
 				s.deferElections(deferred)
@@ -45,8 +45,8 @@ func (m *Consumer) Activity() kernel.Activity {
 }
 
 // ActiveTag returns the tag of a group's single active consumer, and false if it has none.
-func (g *Group) ActiveTag(id GroupID) (tag string, ok bool) {
-	if sh := g.shareGroup(id); sh != nil {
+func (rep *Replica) ActiveTag(id ShareGroupID) (tag string, ok bool) {
+	if sh := rep.shareGroup(id); sh != nil {
 		if m := sh.stat.active.Load(); m != nil {
 			return m.tag, true
 		}

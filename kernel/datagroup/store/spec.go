@@ -8,14 +8,14 @@ import (
 
 // These types are documented in the internal packages that define them.
 type (
-	PartitionID   = entry.PartitionID // starts at 1 within a data group and is never reused
-	GroupID       = entry.GroupID     // identifies a share group within a data group
-	PartitionSpec = fsm.PartitionSpec // asks for one partition of a topic
-	GroupSpec     = fsm.GroupSpec     // asks for a share group; see also Batch.Configure
-	PartitionInfo = fsm.PartitionInfo // describes a partition in listings
-	TopicInfo     = fsm.TopicInfo     // describes a topic in listings
-	GroupInfo     = fsm.GroupInfo     // describes a share group in listings
-	Mark          = fsm.Mark          // durable flags on a share group, defined by the caller
-	SessionUpdate = fsm.SessionUpdate // changes of a session's packet IDs
-	KV            = kvstate.KV        // one write to the replicated key-value state
+	PartitionID    = entry.PartitionID  // starts at 1 within a data group and is never reused
+	ShareGroupID   = entry.ShareGroupID // identifies a share group within a data group
+	PartitionSpec  = fsm.PartitionSpec  // asks for one partition of a topic
+	ShareGroupSpec = fsm.ShareGroupSpec // asks for a share group; see also Batch.Configure
+	PartitionInfo  = fsm.PartitionInfo  // describes a partition in listings
+	TopicInfo      = fsm.TopicInfo      // describes a topic in listings
+	ShareGroupInfo = fsm.ShareGroupInfo // describes a share group in listings
+	Mark           = fsm.Mark           // durable flags on a share group, defined by the caller
+	SessionUpdate  = fsm.SessionUpdate  // changes of a session's packet IDs
+	KV             = kvstate.KV         // one write to the replicated key-value state
 )

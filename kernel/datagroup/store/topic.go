@@ -46,20 +46,20 @@ func partitionOf(p *fsm.Partition) *partition {
 	return p.Dispatch.(*partition)
 }
 
-func (g *Group) topic(id kernel.TopicID) *topic { return topicOf(g.fsm.Topic(id)) }
+func (rep *Replica) topic(id kernel.TopicID) *topic { return topicOf(rep.fsm.Topic(id)) }
 
-func (g *Group) partition(id PartitionID) *partition { return partitionOf(g.fsm.Partition(id)) }
+func (rep *Replica) partition(id PartitionID) *partition { return partitionOf(rep.fsm.Partition(id)) }
 
 // Topic describes a topic; ok is false if the group does not have it.
-func (g *Group) Topic(id kernel.TopicID) (_ TopicInfo, ok bool) { return g.fsm.TopicInfo(id) }
+func (rep *Replica) Topic(id kernel.TopicID) (_ TopicInfo, ok bool) { return rep.fsm.TopicInfo(id) }
 
 // TopicIDs lists the topics in no particular order.
-func (g *Group) TopicIDs() []kernel.TopicID { return g.fsm.TopicIDs() }
+func (rep *Replica) TopicIDs() []kernel.TopicID { return rep.fsm.TopicIDs() }
 
-// GroupByName describes the share group of a topic with the given kernel.GroupAddress.Group.
-func (g *Group) GroupByName(topic kernel.TopicID, name string) (_ GroupInfo, ok bool) {
-	return g.fsm.GroupByName(topic, name)
+// GroupByName describes the share group of a topic with the given kernel.ShareGroupAddress.Group.
+func (rep *Replica) GroupByName(topic kernel.TopicID, name string) (_ ShareGroupInfo, ok bool) {
+	return rep.fsm.GroupByName(topic, name)
 }
 
 // GroupsOf lists the share groups of a topic.
-func (g *Group) GroupsOf(topic kernel.TopicID) []GroupInfo { return g.fsm.GroupsOf(topic) }
+func (rep *Replica) GroupsOf(topic kernel.TopicID) []ShareGroupInfo { return rep.fsm.GroupsOf(topic) }

@@ -47,7 +47,7 @@ func TestRecordsKeepTheirTTL(t *testing.T) {
 // TestManyTTLChangesKeepBacklog overflows the history. It also checks that the count
 // returned with a record excludes the expired records behind it.
 func TestManyTTLChangesKeepBacklog(t *testing.T) {
-	both(t, func(t *testing.T, g *Group) {
+	both(t, func(t *testing.T, g *Replica) {
 		part, id := limitedQueue(t, g, 1, nil)
 		publish(t, g, g.Targets(part), 0, 1)
 		for i := uint64(1); i <= fsm.MaxTTLSpans+1; i++ {

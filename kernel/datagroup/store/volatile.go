@@ -19,7 +19,7 @@ import (
 // A backlog moves to files in cfg.Dir; see Limits.VolatileBytes. The group creates that
 // directory when it needs it, and Close removes it. Its parent must exist. If cfg.FS is
 // nil, all records stay in memory.
-func OpenVolatile(cfg Config) (*Group, error) {
+func OpenVolatile(cfg Config) (*Replica, error) {
 	g := newGroup(cfg)
 	g.volatile = true
 	if cfg.FS == nil {
@@ -51,7 +51,7 @@ const spillRetry = time.Second
 // write the same files, so it needs no log entries and no checkpoints. While consumers keep
 // up, it writes nothing.
 type spiller struct {
-	g    *Group
+	g    *Replica
 	log  *log.Log
 	wake chan struct{} // capacity 1
 
@@ -63,7 +63,7 @@ type spiller struct {
 	excluded map[uint64]bool // corrupt segments, which cannot be merged
 }
 
-func newSpiller(g *Group) *spiller {
+func newSpiller(g *Replica) *spiller {
 	return &spiller{
 		g: g, log: log.NewScratch(g.cfg.FS, g.cfg.Dir, g.cfg.Cache),
 		wake: make(chan struct{}, 1), excluded: make(map[uint64]bool),

@@ -22,7 +22,7 @@ const (
 
 // spilling is an in-memory group with spillMemory bytes of memory and a faulty disk.
 type spilling struct {
-	*Group
+	*Replica
 	t     *testing.T
 	fs    *vfstest.Fault
 	alarm atomic.Bool
@@ -33,7 +33,7 @@ func newSpilling(t *testing.T) *spilling {
 	s := &spilling{t: t, fs: vfstest.NewFault(vfstest.NewMem())}
 	must(t, s.fs.MkdirAll(path.Dir(spillDir)))
 	var err error
-	s.Group, err = OpenVolatile(Config{
+	s.Replica, err = OpenVolatile(Config{
 		FS: s.fs, Dir: spillDir, Shards: 2, Logger: zerolog.Nop(),
 		Limits: Limits{VolatileBytes: spillMemory, FlushBytes: 2 * spillMemory},
 		OnDisk: func(low bool, _, _ int64) { s.alarm.Store(low) },
@@ -67,10 +67,10 @@ func (s *spilling) sendUntilRefused(parts []PartitionID) (int, error) {
 }
 
 // drain checks that a share group delivers the numbers below n in order, and settles them.
-func (s *spilling) drain(id GroupID, n int) {
+func (s *spilling) drain(id ShareGroupID, n int) {
 	s.t.Helper()
 	to := newSink()
-	m := join(s.t, s.Group, id, kernel.ConsumerOptions{}, to)
+	m := join(s.t, s.Replica, id, kernel.ConsumerOptions{}, to)
 	defer m.Leave()
 	var numbers []uint64
 	to.each = func(d kernel.Delivery) { numbers = append(numbers, numberOf(d.Record)) }
@@ -107,7 +107,7 @@ func TestVolatileBacklogMovesToDisk(t *testing.T) {
 	const records = 2000
 	s := newSpilling(t)
 	s.fs.Add(vfstest.Rule{Op: vfstest.OpSync, Err: errors.New("scratch files must not be synced")})
-	parts, id := queue(t, s.Group, 1, 1, kernel.RetainUsed)
+	parts, id := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 	for n := range records {
 		must(t, s.send(parts, n))
 		if used := s.fsm.Log().Bytes(); used > 2*spillMemory {
@@ -120,7 +120,7 @@ func TestVolatileBacklogMovesToDisk(t *testing.T) {
 
 func TestVolatileCloseRemovesFiles(t *testing.T) {
 	s := newSpilling(t)
-	parts, _ := queue(t, s.Group, 1, 1, kernel.RetainUsed)
+	parts, _ := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 	for n := range 300 {
 		must(t, s.send(parts, n))
 	}
@@ -134,8 +134,8 @@ func TestVolatileCloseRemovesFiles(t *testing.T) {
 func TestVolatileIdleQueueDoesNotKeepSettledFiles(t *testing.T) {
 	const records, every = 2000, 50
 	s := newSpilling(t)
-	busy, busyID := queue(t, s.Group, 1, 1, kernel.RetainUsed)
-	idle, idleID := queue(t, s.Group, 2, 1, kernel.RetainUsed)
+	busy, busyID := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
+	idle, idleID := queue(t, s.Replica, 2, 1, kernel.RetainUsed)
 	for n := range records {
 		must(t, s.send(busy, n))
 		if n%every == 0 {
@@ -157,8 +157,8 @@ func TestVolatileRecordsSettledDuringSpill(t *testing.T) {
 		close(writing)
 		<-resume
 	}})
-	kept, keptID := queue(t, s.Group, 1, 1, kernel.RetainUsed)
-	settled, settledID := queue(t, s.Group, 2, 1, kernel.RetainUsed)
+	kept, keptID := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
+	settled, settledID := queue(t, s.Replica, 2, 1, kernel.RetainUsed)
 	for n := range records / 2 {
 		must(t, s.send(kept, n))
 		must(t, s.send(settled, n))
@@ -189,7 +189,7 @@ func TestVolatileRefusesWithoutUsableDisk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSpilling(t)
-			parts, id := queue(t, s.Group, 1, 1, kernel.RetainUsed)
+			parts, id := queue(t, s.Replica, 1, 1, kernel.RetainUsed)
 			c.breakDisk(s.fs)
 			s.tick()
 			stored, err := s.sendUntilRefused(parts)

@@ -16,7 +16,7 @@ type wheld struct {
 func (n *wlife) move() {
 	t := &n.w.truth
 	g := t.groups[n.w.rng.Intn(len(t.groups))]
-	if g.dying || g.pins || !n.serves() {
+	if g.dying || g.qos2Requests || !n.serves() {
 		return // the model cannot rewind dead letters or QoS 2 deliveries
 	}
 	sh := n.g.shareGroup(g.id)

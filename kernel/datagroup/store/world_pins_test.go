@@ -13,13 +13,13 @@ import (
 // After a reconnect it waits for a barrier and reloads its in-flight state.
 type wpinner struct {
 	wconn
-	g     *wgroup
-	link  *wlink // nil while disconnected
-	wait  <-chan fsm.CommandResult
-	pins  [4]wpin
-	order uint64
-	took  map[place]bool // records it has accepted or rejected
-	final bool           // state was reloaded after all faults were cleared
+	g            *wgroup
+	link         *wlink // nil while disconnected
+	wait         <-chan fsm.CommandResult
+	qos2Requests [4]wpin
+	order        uint64
+	took         map[place]bool // records it has accepted or rejected
+	final        bool           // state was reloaded after all faults were cleared
 }
 
 type wpin struct {
@@ -99,8 +99,8 @@ func (p *wpinner) sync() {
 	first := !p.link.synced
 	p.link.synced, p.final = true, p.w.last
 	deliveries := p.life.g.deliveriesOf(simReader)
-	for n := range p.pins {
-		x := &p.pins[n]
+	for n := range p.qos2Requests {
+		x := &p.qos2Requests[n]
 		is := deliveries[uint16(n)]
 		ours := is != nil && is.Count == x.id.Count
 		switch {
@@ -131,7 +131,7 @@ func (p *wpinner) act() {
 }
 
 func (p *wpinner) some() {
-	n := p.w.rng.Intn(len(p.pins))
+	n := p.w.rng.Intn(len(p.qos2Requests))
 	switch k := p.w.rng.Intn(16); {
 	case k < 3:
 		p.link.m.Credit(1 + p.w.rng.Intn(3))
@@ -150,13 +150,13 @@ func (p *wpinner) some() {
 
 // look reloads the QoS 2 state unless a bind or accept is in flight.
 func (p *wpinner) look() {
-	if !slices.ContainsFunc(p.pins[:], func(x wpin) bool { return x.state == simBegun || x.state == simTaking }) {
+	if !slices.ContainsFunc(p.qos2Requests[:], func(x wpin) bool { return x.state == simBegun || x.state == simTaking }) {
 		p.ask()
 	}
 }
 
 func (p *wpinner) pin(n int) {
-	if x := &p.pins[n]; x.state == simFree && len(p.link.held) > 0 && p.wait == nil {
+	if x := &p.qos2Requests[n]; x.state == simFree && len(p.link.held) > 0 && p.wait == nil {
 		p.order++
 		*x = wpin{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.link.held[0]}
 		p.link.held = p.link.held[1:]
@@ -165,7 +165,7 @@ func (p *wpinner) pin(n int) {
 }
 
 func (p *wpinner) take(n int, refuse bool) {
-	x := &p.pins[n]
+	x := &p.qos2Requests[n]
 	if x.state != simIn || p.wait != nil {
 		return
 	}
@@ -184,7 +184,7 @@ func (p *wpinner) take(n int, refuse bool) {
 }
 
 func (p *wpinner) unpin(n int) {
-	if x := &p.pins[n]; x.state == simTaken {
+	if x := &p.qos2Requests[n]; x.state == simTaken {
 		x.state = simEnding
 		p.link.m.CompleteQoS2(x.id)
 	}
@@ -192,12 +192,12 @@ func (p *wpinner) unpin(n int) {
 
 // done advances all open deliveries and reports whether they are complete.
 func (p *wpinner) done() bool {
-	if p.final && !slices.ContainsFunc(p.pins[:], func(x wpin) bool { return x.state != simFree }) {
+	if p.final && !slices.ContainsFunc(p.qos2Requests[:], func(x wpin) bool { return x.state != simFree }) {
 		p.leave()
 		return true
 	}
 	if p.here() {
-		for n := range p.pins {
+		for n := range p.qos2Requests {
 			p.take(n, false)
 			p.unpin(n)
 		}
@@ -222,7 +222,7 @@ func (l *wlink) Ended(error) { l.ended = true }
 // Bound receives the results of BindQoS2.
 func (l *wlink) Bound(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
-		x := &l.p.pins[n]
+		x := &l.p.qos2Requests[n]
 		switch {
 		case l.p.link != l || x.state != simBegun:
 		case err == nil:
@@ -239,7 +239,7 @@ func (l *wlink) Bound(packetIDs []uint16, err error) {
 // Received receives the results of AcceptQoS2.
 func (l *wlink) Received(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
-		x := &l.p.pins[n]
+		x := &l.p.qos2Requests[n]
 		switch {
 		case l.p.link != l || x.state != simTaking:
 		case err == nil:
@@ -276,8 +276,8 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 		t.Errorf("stale bind = %v, want CodeUnknown", told)
 	}
 	for _, n := range w.nodes {
-		if pins := n.life.g.QoS2Deliveries(simReader); len(pins) > 0 {
-			t.Errorf("node %d: QoS 2 deliveries = %v, want none", n.i, pins)
+		if qos2Requests := n.life.g.QoS2Deliveries(simReader); len(qos2Requests) > 0 {
+			t.Errorf("node %d: QoS 2 deliveries = %v, want none", n.i, qos2Requests)
 		}
 	}
 }

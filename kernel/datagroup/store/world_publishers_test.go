@@ -182,7 +182,7 @@ func (p *wproducer) done() bool {
 }
 
 // wsession is a QoS 2 publisher that releases each packet ID after the confirm. After a
-// reconnect it waits for a barrier and reloads the IDs in use, like Group.Used.
+// reconnect it waits for a barrier and reloads the IDs in use, like Replica.Used.
 type wsession struct {
 	wconn
 	synced *wlife // process from which the IDs were loaded

@@ -101,7 +101,7 @@ func (w *world) make(l *wlife) bool {
 			t.addPart(PartitionID(id), topicN(byte(i+1)))
 		}
 		for k := range st.groups {
-			spec := GroupSpec{Address: kernel.GroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
+			spec := ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
 				Topic: topicN(byte(i + 1)), Owner: k == 0, FromStart: true}
 			command := fsm.CreateGroupCommand(spec, 1)
 			if i == simLimited {
@@ -112,19 +112,19 @@ func (w *world) make(l *wlife) bool {
 			if len(ids) == 0 {
 				return false
 			}
-			t.addGroup(GroupID(ids[0]), spec.Topic, k == 0, i == simLimited)
-			t.byID[GroupID(ids[0])].turns = st.retention != kernel.RetainDay && k == st.groups-1
+			t.addGroup(ShareGroupID(ids[0]), spec.Topic, k == 0, i == simLimited)
+			t.byID[ShareGroupID(ids[0])].turns = st.retention != kernel.RetainDay && k == st.groups-1
 		}
 	}
 	ids = do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
-	group := do(fsm.CreateGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	group := do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if len(ids) == 0 || len(group) == 0 {
 		return false
 	}
 	t.addPart(PartitionID(ids[0]), topicN(91))
-	t.addGroup(GroupID(group[0]), topicN(91), true, false)
-	t.byID[GroupID(group[0])].pins = true
-	w.clients = append(w.clients, &wpinner{wconn: wconn{w: w}, took: map[place]bool{}, g: t.byID[GroupID(group[0])]})
+	t.addGroup(ShareGroupID(group[0]), topicN(91), true, false)
+	t.byID[ShareGroupID(group[0])].qos2Requests = true
+	w.clients = append(w.clients, &wpinner{wconn: wconn{w: w}, took: map[place]bool{}, g: t.byID[ShareGroupID(group[0])]})
 	return w.err == nil
 }
 

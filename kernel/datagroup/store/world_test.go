@@ -76,7 +76,7 @@ type wlife struct {
 	fault *vfstest.Fault
 	left  *vfstest.MemFS // crash image; set when power is lost
 	raft  *raftsim.SimNode
-	g     *Group
+	g     *Replica
 	store *checkpoint.Store
 	delay bool // the settlement timer is pending
 	began time.Duration
@@ -178,7 +178,7 @@ func (n *wlife) open() error {
 	n.g, n.store = g, store
 	g.out.manual = true
 	g.disk.writeFailed = nil
-	g.keyed.Dirty.Most = 1 + w.rng.Intn(6)
+	g.kv.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.fsm.Fail = n.failed, n.failed
 	n.raft, err = w.net.Start(n.i, raftsim.SimConfig{
@@ -295,7 +295,7 @@ func (n *wlife) step(part int) (busy bool) {
 	case 2:
 		return n.g.out.step()
 	case 3:
-		return n.g.under.step()
+		return n.g.deadLetters.step()
 	case 4:
 		n.flush()
 		return false

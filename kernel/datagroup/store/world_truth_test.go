@@ -29,7 +29,7 @@ type truth struct {
 	starts  map[PartitionID]int64 // committed start offsets
 	tomb    PartitionID
 	groups  []*wgroup
-	byID    map[GroupID]*wgroup
+	byID    map[ShareGroupID]*wgroup
 }
 
 // wsent is a message of a publisher.
@@ -54,10 +54,10 @@ type attempt struct {
 
 // wgroup is the expected state of a share group.
 type wgroup struct {
-	id           GroupID
+	id           ShareGroupID
 	owner, dying bool
 	turns        bool // the owner flag changes during the history
-	pins         bool // has a QoS 2 consumer session
+	qos2Requests bool // has a QoS 2 consumer session
 	epochs       map[PartitionID]uint32
 	topic        kernel.TopicID
 	delivered    map[place]bool
@@ -79,7 +79,7 @@ type wordlet struct {
 
 func (t *truth) init(w *world) {
 	t.w, t.entries, t.tokens, t.tombed, t.content = w, map[uint64]uint64{}, map[uint64]bool{}, map[uint64]bool{}, map[place]uint64{}
-	t.byID, t.topics, t.starts = map[GroupID]*wgroup{}, map[PartitionID]kernel.TopicID{}, map[PartitionID]int64{}
+	t.byID, t.topics, t.starts = map[ShareGroupID]*wgroup{}, map[PartitionID]kernel.TopicID{}, map[PartitionID]int64{}
 }
 
 func (t *truth) addPart(id PartitionID, topic kernel.TopicID) {
@@ -87,7 +87,7 @@ func (t *truth) addPart(id PartitionID, topic kernel.TopicID) {
 	t.topics[id] = topic
 }
 
-func (t *truth) addGroup(id GroupID, topic kernel.TopicID, owner, dying bool) {
+func (t *truth) addGroup(id ShareGroupID, topic kernel.TopicID, owner, dying bool) {
 	g := &wgroup{id: id, topic: topic, owner: owner, dying: dying, delivered: map[place]bool{}, handed: map[place]uint64{}, held: map[place]client{}, heldIn: map[place]uint32{}, epochs: map[PartitionID]uint32{}, pinned: map[place]bool{},
 		said: map[place][]wordlet{}, settled: map[place]uint64{}, purged: map[uint64]bool{}}
 	t.groups, t.byID[id] = append(t.groups, g), g
@@ -170,7 +170,7 @@ func (t *truth) batch(r *entry.Reader) {
 	}
 }
 
-func (t *truth) settlement(group GroupID, part PartitionID, body []byte, l *raft.Log) {
+func (t *truth) settlement(group ShareGroupID, part PartitionID, body []byte, l *raft.Log) {
 	g := t.byID[group]
 	if g == nil {
 		return
@@ -217,7 +217,7 @@ func (t *truth) trim(part PartitionID, start int64) {
 // command tracks changes of the owner flag.
 func (t *truth) command(body []byte) {
 	if d := (&entry.Decoder{B: body}); d.Byte() == fsm.SetOwnerCommand(0, false)[0] {
-		id, owner := GroupID(d.Uvarint()), d.Bool()
+		id, owner := ShareGroupID(d.Uvarint()), d.Bool()
 		t.byID[id].owner = owner
 		t.w.seen.turns++
 	}

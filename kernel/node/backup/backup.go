@@ -73,7 +73,7 @@ type Source struct {
 	Catalog  *metasvc.Catalog
 	// Replica returns the local replica of a data group. If there is none, Fetch opens the
 	// stream that Send writes on another node.
-	Replica func(group uint32) (*store.Group, bool)
+	Replica func(group uint32) (*store.Replica, bool)
 	Fetch   func(ctx context.Context, group uint32) (io.ReadCloser, error)
 	// Barrier returns a log index of a group that covers everything confirmed so far.
 	Barrier func(ctx context.Context, group uint32) (uint64, error)

@@ -37,7 +37,7 @@ type localReplica struct {
 }
 
 // openLocal waits until a replica has a checkpoint that covers index, and protects it.
-func openLocal(ctx context.Context, fsys vfs.FS, store *store.Group, index uint64) (*localReplica, error) {
+func openLocal(ctx context.Context, fsys vfs.FS, store *store.Replica, index uint64) (*localReplica, error) {
 	data, err := store.Backup(ctx, index)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (r *localReplica) copyFiles(b *job, dir string) error {
 }
 
 // Send writes the backup stream of a data group that this node leads; see backuppb.
-func Send(ctx context.Context, fsys vfs.FS, store *store.Group, w io.Writer) error {
+func Send(ctx context.Context, fsys vfs.FS, store *store.Replica, w io.Writer) error {
 	wait, cancel := context.WithTimeout(ctx, backupBarrier)
 	defer cancel()
 	index, err := store.Checkpoint(wait)

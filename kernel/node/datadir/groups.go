@@ -86,7 +86,7 @@ type dropMark struct {
 	Index uint64 `json:"index"`
 }
 
-// DropGroup deletes the log and the files of a closed replica, and passes term and index to
+// DropShareGroup deletes the log and the files of a closed replica, and passes term and index to
 // raftgroup.Retire. After a crash or an error, either nothing has changed or FinishDrop
 // completes the deletion.
 func DropGroup(fsys vfs.FS, dir string, log *wal.Group, term, index uint64) error {
@@ -100,7 +100,7 @@ func DropGroup(fsys vfs.FS, dir string, log *wal.Group, term, index uint64) erro
 	return FinishDrop(fsys, dir, log)
 }
 
-// FinishDrop completes an interrupted DropGroup, if there is one.
+// FinishDrop completes an interrupted DropShareGroup, if there is one.
 func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	name := path.Join(dir, GroupDir(log.ID())+dropSuffix)
 	f, err := fsys.Open(name)

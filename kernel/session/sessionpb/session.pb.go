@@ -1249,13 +1249,13 @@ func (x *GroupState) GetDeliveries() []*Delivery {
 
 // Delivery is a kernel.QoS2Delivery.
 type Delivery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	PacketId      uint32                 `protobuf:"varint,1,opt,name=packet_id,json=packetId,proto3" json:"packet_id,omitempty"`
-	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	Received      bool                   `protobuf:"varint,3,opt,name=received,proto3" json:"received,omitempty"`
-	Group         *kernelpb.GroupAddress `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
-	Partition     int32                  `protobuf:"varint,5,opt,name=partition,proto3" json:"partition,omitempty"`
-	Offset        int64                  `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	PacketId      uint32                      `protobuf:"varint,1,opt,name=packet_id,json=packetId,proto3" json:"packet_id,omitempty"`
+	Count         uint64                      `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Received      bool                        `protobuf:"varint,3,opt,name=received,proto3" json:"received,omitempty"`
+	Group         *kernelpb.ShareGroupAddress `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
+	Partition     int32                       `protobuf:"varint,5,opt,name=partition,proto3" json:"partition,omitempty"`
+	Offset        int64                       `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1311,7 +1311,7 @@ func (x *Delivery) GetReceived() bool {
 	return false
 }
 
-func (x *Delivery) GetGroup() *kernelpb.GroupAddress {
+func (x *Delivery) GetGroup() *kernelpb.ShareGroupAddress {
 	if x != nil {
 		return x.Group
 	}
@@ -1852,12 +1852,12 @@ const file_kernel_session_sessionpb_session_proto_rawDesc = "" +
 	"deliveries\x1a<\n" +
 	"\x0ePacketIdsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc3\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc8\x01\n" +
 	"\bDelivery\x12\x1b\n" +
 	"\tpacket_id\x18\x01 \x01(\rR\bpacketId\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1a\n" +
-	"\breceived\x18\x03 \x01(\bR\breceived\x122\n" +
-	"\x05group\x18\x04 \x01(\v2\x1c.trivium.kernel.GroupAddressR\x05group\x12\x1c\n" +
+	"\breceived\x18\x03 \x01(\bR\breceived\x127\n" +
+	"\x05group\x18\x04 \x01(\v2!.trivium.kernel.ShareGroupAddressR\x05group\x12\x1c\n" +
 	"\tpartition\x18\x05 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x06 \x01(\x03R\x06offset\">\n" +
 	"\x05Query\x12\x16\n" +
@@ -1914,37 +1914,37 @@ func file_kernel_session_sessionpb_session_proto_rawDescGZIP() []byte {
 
 var file_kernel_session_sessionpb_session_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_kernel_session_sessionpb_session_proto_goTypes = []any{
-	(*Session)(nil),                // 0: trivium.session.Session
-	(*Attachment)(nil),             // 1: trivium.session.Attachment
-	(*Location)(nil),               // 2: trivium.session.Location
-	(*Subscription)(nil),           // 3: trivium.session.Subscription
-	(*Will)(nil),                   // 4: trivium.session.Will
-	(*Message)(nil),                // 5: trivium.session.Message
-	(*Marks)(nil),                  // 6: trivium.session.Marks
-	(*Holder)(nil),                 // 7: trivium.session.Holder
-	(*AttachRequest)(nil),          // 8: trivium.session.AttachRequest
-	(*AttachResponse)(nil),         // 9: trivium.session.AttachResponse
-	(*DetachRequest)(nil),          // 10: trivium.session.DetachRequest
-	(*SubscribeRequest)(nil),       // 11: trivium.session.SubscribeRequest
-	(*SubscribeResponse)(nil),      // 12: trivium.session.SubscribeResponse
-	(*AddGroupRequest)(nil),        // 13: trivium.session.AddGroupRequest
-	(*PacketIDRequest)(nil),        // 14: trivium.session.PacketIDRequest
-	(*GroupState)(nil),             // 15: trivium.session.GroupState
-	(*Delivery)(nil),               // 16: trivium.session.Delivery
-	(*Query)(nil),                  // 17: trivium.session.Query
-	(*Ref)(nil),                    // 18: trivium.session.Ref
-	(*ListResponse)(nil),           // 19: trivium.session.ListResponse
-	(*DescribeResponse)(nil),       // 20: trivium.session.DescribeResponse
-	(*Counts)(nil),                 // 21: trivium.session.Counts
-	(*Marks_Mark)(nil),             // 22: trivium.session.Marks.Mark
-	nil,                            // 23: trivium.session.Marks.Mark.EndsEntry
-	nil,                            // 24: trivium.session.SubscribeResponse.ErrorsEntry
-	nil,                            // 25: trivium.session.GroupState.PacketIdsEntry
-	(*DescribeResponse_Entry)(nil), // 26: trivium.session.DescribeResponse.Entry
-	(*kernelpb.Record)(nil),        // 27: trivium.kernel.Record
-	(*kernelpb.GroupAddress)(nil),  // 28: trivium.kernel.GroupAddress
-	(*kernelpb.Error)(nil),         // 29: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),         // 30: trivium.kernel.Empty
+	(*Session)(nil),                    // 0: trivium.session.Session
+	(*Attachment)(nil),                 // 1: trivium.session.Attachment
+	(*Location)(nil),                   // 2: trivium.session.Location
+	(*Subscription)(nil),               // 3: trivium.session.Subscription
+	(*Will)(nil),                       // 4: trivium.session.Will
+	(*Message)(nil),                    // 5: trivium.session.Message
+	(*Marks)(nil),                      // 6: trivium.session.Marks
+	(*Holder)(nil),                     // 7: trivium.session.Holder
+	(*AttachRequest)(nil),              // 8: trivium.session.AttachRequest
+	(*AttachResponse)(nil),             // 9: trivium.session.AttachResponse
+	(*DetachRequest)(nil),              // 10: trivium.session.DetachRequest
+	(*SubscribeRequest)(nil),           // 11: trivium.session.SubscribeRequest
+	(*SubscribeResponse)(nil),          // 12: trivium.session.SubscribeResponse
+	(*AddGroupRequest)(nil),            // 13: trivium.session.AddGroupRequest
+	(*PacketIDRequest)(nil),            // 14: trivium.session.PacketIDRequest
+	(*GroupState)(nil),                 // 15: trivium.session.GroupState
+	(*Delivery)(nil),                   // 16: trivium.session.Delivery
+	(*Query)(nil),                      // 17: trivium.session.Query
+	(*Ref)(nil),                        // 18: trivium.session.Ref
+	(*ListResponse)(nil),               // 19: trivium.session.ListResponse
+	(*DescribeResponse)(nil),           // 20: trivium.session.DescribeResponse
+	(*Counts)(nil),                     // 21: trivium.session.Counts
+	(*Marks_Mark)(nil),                 // 22: trivium.session.Marks.Mark
+	nil,                                // 23: trivium.session.Marks.Mark.EndsEntry
+	nil,                                // 24: trivium.session.SubscribeResponse.ErrorsEntry
+	nil,                                // 25: trivium.session.GroupState.PacketIdsEntry
+	(*DescribeResponse_Entry)(nil),     // 26: trivium.session.DescribeResponse.Entry
+	(*kernelpb.Record)(nil),            // 27: trivium.kernel.Record
+	(*kernelpb.ShareGroupAddress)(nil), // 28: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Error)(nil),             // 29: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),             // 30: trivium.kernel.Empty
 }
 var file_kernel_session_sessionpb_session_proto_depIdxs = []int32{
 	1,  // 0: trivium.session.Session.attachment:type_name -> trivium.session.Attachment
@@ -1970,7 +1970,7 @@ var file_kernel_session_sessionpb_session_proto_depIdxs = []int32{
 	2,  // 20: trivium.session.GroupState.group:type_name -> trivium.session.Location
 	25, // 21: trivium.session.GroupState.packet_ids:type_name -> trivium.session.GroupState.PacketIdsEntry
 	16, // 22: trivium.session.GroupState.deliveries:type_name -> trivium.session.Delivery
-	28, // 23: trivium.session.Delivery.group:type_name -> trivium.kernel.GroupAddress
+	28, // 23: trivium.session.Delivery.group:type_name -> trivium.kernel.ShareGroupAddress
 	18, // 24: trivium.session.ListResponse.sessions:type_name -> trivium.session.Ref
 	26, // 25: trivium.session.DescribeResponse.sessions:type_name -> trivium.session.DescribeResponse.Entry
 	23, // 26: trivium.session.Marks.Mark.ends:type_name -> trivium.session.Marks.Mark.EndsEntry

@@ -404,7 +404,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// PacketIDs runs at the leader of every data group. See store.Group.FenceSession.
+// PacketIDs runs at the leader of every data group. See store.Replica.FenceSession.
 type PacketIDsClient interface {
 	Fence(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*GroupState, error)
 	Update(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
@@ -453,7 +453,7 @@ func (c *packetIDsClient) Forget(ctx context.Context, in *PacketIDRequest, opts 
 // All implementations should embed UnimplementedPacketIDsServer
 // for forward compatibility.
 //
-// PacketIDs runs at the leader of every data group. See store.Group.FenceSession.
+// PacketIDs runs at the leader of every data group. See store.Replica.FenceSession.
 type PacketIDsServer interface {
 	Fence(context.Context, *PacketIDRequest) (*GroupState, error)
 	Update(context.Context, *PacketIDRequest) (*kernelpb.Empty, error)

@@ -1365,15 +1365,15 @@ func (x *Channel) GetMeasure() *Measure {
 
 // Consumer is the connection's view of a consumer; see kernel.ConsumerOptions.
 type Consumer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       *kernelpb.GroupAddress `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
-	Channel       int32                  `protobuf:"varint,3,opt,name=channel,proto3" json:"channel,omitempty"`
-	Prefetch      int32                  `protobuf:"varint,4,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
-	AutoSettle    bool                   `protobuf:"varint,5,opt,name=auto_settle,json=autoSettle,proto3" json:"auto_settle,omitempty"`
-	Exclusive     bool                   `protobuf:"varint,6,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	Pull          bool                   `protobuf:"varint,7,opt,name=pull,proto3" json:"pull,omitempty"`
-	Arguments     []*catalogpb.Argument  `protobuf:"bytes,8,rep,name=arguments,proto3" json:"arguments,omitempty"`
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Address       *kernelpb.ShareGroupAddress `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Tag           []byte                      `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
+	Channel       int32                       `protobuf:"varint,3,opt,name=channel,proto3" json:"channel,omitempty"`
+	Prefetch      int32                       `protobuf:"varint,4,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
+	AutoSettle    bool                        `protobuf:"varint,5,opt,name=auto_settle,json=autoSettle,proto3" json:"auto_settle,omitempty"`
+	Exclusive     bool                        `protobuf:"varint,6,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Pull          bool                        `protobuf:"varint,7,opt,name=pull,proto3" json:"pull,omitempty"`
+	Arguments     []*catalogpb.Argument       `protobuf:"bytes,8,rep,name=arguments,proto3" json:"arguments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1408,7 +1408,7 @@ func (*Consumer) Descriptor() ([]byte, []int) {
 	return file_kernel_status_statuspb_status_proto_rawDescGZIP(), []int{19}
 }
 
-func (x *Consumer) GetAddress() *kernelpb.GroupAddress {
+func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
 	if x != nil {
 		return x.Address
 	}
@@ -2347,9 +2347,9 @@ const file_kernel_status_statuspb_status_proto_rawDesc = "" +
 	"\bprefetch\x18\x04 \x01(\x05R\bprefetch\x12\x1a\n" +
 	"\bconfirms\x18\x05 \x01(\bR\bconfirms\x12 \n" +
 	"\vunconfirmed\x18\x06 \x01(\x05R\vunconfirmed\x121\n" +
-	"\ameasure\x18\a \x01(\v2\x17.trivium.status.MeasureR\ameasure\"\x96\x02\n" +
-	"\bConsumer\x126\n" +
-	"\aaddress\x18\x01 \x01(\v2\x1c.trivium.kernel.GroupAddressR\aaddress\x12\x10\n" +
+	"\ameasure\x18\a \x01(\v2\x17.trivium.status.MeasureR\ameasure\"\x9b\x02\n" +
+	"\bConsumer\x12;\n" +
+	"\aaddress\x18\x01 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x18\n" +
 	"\achannel\x18\x03 \x01(\x05R\achannel\x12\x1a\n" +
 	"\bprefetch\x18\x04 \x01(\x05R\bprefetch\x12\x1f\n" +
@@ -2456,45 +2456,45 @@ func file_kernel_status_statuspb_status_proto_rawDescGZIP() []byte {
 
 var file_kernel_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_kernel_status_statuspb_status_proto_goTypes = []any{
-	(*Measure)(nil),                // 0: trivium.status.Measure
-	(*ShareGroupsRequest)(nil),     // 1: trivium.status.ShareGroupsRequest
-	(*Detail)(nil),                 // 2: trivium.status.Detail
-	(*ShareGroupList)(nil),         // 3: trivium.status.ShareGroupList
-	(*ShareGroup)(nil),             // 4: trivium.status.ShareGroup
-	(*BacklogSize)(nil),            // 5: trivium.status.BacklogSize
-	(*Member)(nil),                 // 6: trivium.status.Member
-	(*Route)(nil),                  // 7: trivium.status.Route
-	(*TopicsRequest)(nil),          // 8: trivium.status.TopicsRequest
-	(*TopicList)(nil),              // 9: trivium.status.TopicList
-	(*Topic)(nil),                  // 10: trivium.status.Topic
-	(*Bounds)(nil),                 // 11: trivium.status.Bounds
-	(*BacklogRequest)(nil),         // 12: trivium.status.BacklogRequest
-	(*ConnectionsRequest)(nil),     // 13: trivium.status.ConnectionsRequest
-	(*ConnectionList)(nil),         // 14: trivium.status.ConnectionList
-	(*Connection)(nil),             // 15: trivium.status.Connection
-	(*Address)(nil),                // 16: trivium.status.Address
-	(*TLS)(nil),                    // 17: trivium.status.TLS
-	(*Channel)(nil),                // 18: trivium.status.Channel
-	(*Consumer)(nil),               // 19: trivium.status.Consumer
-	(*CloseRequest)(nil),           // 20: trivium.status.CloseRequest
-	(*UsageRequest)(nil),           // 21: trivium.status.UsageRequest
-	(*UsageCounts)(nil),            // 22: trivium.status.UsageCounts
-	(*ExchangeList)(nil),           // 23: trivium.status.ExchangeList
-	(*Exchange)(nil),               // 24: trivium.status.Exchange
-	(*TotalsRequest)(nil),          // 25: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),             // 26: trivium.status.NodeTotals
-	(*Traffic)(nil),                // 27: trivium.status.Traffic
-	(*GroupTotals)(nil),            // 28: trivium.status.GroupTotals
-	(*NodeFigures)(nil),            // 29: trivium.status.NodeFigures
-	(*Listener)(nil),               // 30: trivium.status.Listener
-	nil,                            // 31: trivium.status.Traffic.ProtocolsEntry
-	nil,                            // 32: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil), // 33: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),   // 34: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),         // 35: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),     // 36: trivium.catalog.Argument
-	(*kernelpb.GroupAddress)(nil),  // 37: trivium.kernel.GroupAddress
-	(*kernelpb.Empty)(nil),         // 38: trivium.kernel.Empty
+	(*Measure)(nil),                    // 0: trivium.status.Measure
+	(*ShareGroupsRequest)(nil),         // 1: trivium.status.ShareGroupsRequest
+	(*Detail)(nil),                     // 2: trivium.status.Detail
+	(*ShareGroupList)(nil),             // 3: trivium.status.ShareGroupList
+	(*ShareGroup)(nil),                 // 4: trivium.status.ShareGroup
+	(*BacklogSize)(nil),                // 5: trivium.status.BacklogSize
+	(*Member)(nil),                     // 6: trivium.status.Member
+	(*Route)(nil),                      // 7: trivium.status.Route
+	(*TopicsRequest)(nil),              // 8: trivium.status.TopicsRequest
+	(*TopicList)(nil),                  // 9: trivium.status.TopicList
+	(*Topic)(nil),                      // 10: trivium.status.Topic
+	(*Bounds)(nil),                     // 11: trivium.status.Bounds
+	(*BacklogRequest)(nil),             // 12: trivium.status.BacklogRequest
+	(*ConnectionsRequest)(nil),         // 13: trivium.status.ConnectionsRequest
+	(*ConnectionList)(nil),             // 14: trivium.status.ConnectionList
+	(*Connection)(nil),                 // 15: trivium.status.Connection
+	(*Address)(nil),                    // 16: trivium.status.Address
+	(*TLS)(nil),                        // 17: trivium.status.TLS
+	(*Channel)(nil),                    // 18: trivium.status.Channel
+	(*Consumer)(nil),                   // 19: trivium.status.Consumer
+	(*CloseRequest)(nil),               // 20: trivium.status.CloseRequest
+	(*UsageRequest)(nil),               // 21: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                // 22: trivium.status.UsageCounts
+	(*ExchangeList)(nil),               // 23: trivium.status.ExchangeList
+	(*Exchange)(nil),                   // 24: trivium.status.Exchange
+	(*TotalsRequest)(nil),              // 25: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                 // 26: trivium.status.NodeTotals
+	(*Traffic)(nil),                    // 27: trivium.status.Traffic
+	(*GroupTotals)(nil),                // 28: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                // 29: trivium.status.NodeFigures
+	(*Listener)(nil),                   // 30: trivium.status.Listener
+	nil,                                // 31: trivium.status.Traffic.ProtocolsEntry
+	nil,                                // 32: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),     // 33: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),       // 34: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),             // 35: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),         // 36: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil), // 37: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),             // 38: trivium.kernel.Empty
 }
 var file_kernel_status_statuspb_status_proto_depIdxs = []int32{
 	33, // 0: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
@@ -2520,7 +2520,7 @@ var file_kernel_status_statuspb_status_proto_depIdxs = []int32{
 	18, // 20: trivium.status.Connection.channels:type_name -> trivium.status.Channel
 	19, // 21: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
 	0,  // 22: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	37, // 23: trivium.status.Consumer.address:type_name -> trivium.kernel.GroupAddress
+	37, // 23: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
 	36, // 24: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
 	24, // 25: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
 	0,  // 26: trivium.status.Exchange.measure:type_name -> trivium.status.Measure

@@ -18,15 +18,15 @@ const (
 	SectionSettlement = 2 // a settlement of one window
 	SectionCommand    = 3 // see command.go
 	SectionTrim       = 4 // a partition's start moves up
-	SectionOnce       = 5 // the next batch is an inbound QoS 2 publish
+	SectionQoS2       = 5 // the next batch is an inbound QoS 2 publish
 	SectionID         = 6 // the batch that follows has a deduplication id
 )
 
 // PartitionID identifies a partition within a data group. IDs start at 1 and are never reused.
 type PartitionID uint64
 
-// GroupID identifies a share group within a data group. IDs start at 1 and are never reused.
-type GroupID uint64
+// ShareGroupID identifies a share group within a data group. IDs start at 1 and are never reused.
+type ShareGroupID uint64
 
 // Header starts every entry.
 type Header struct {
@@ -77,7 +77,7 @@ func AppendCommandSection(dst, body []byte) []byte {
 type Section struct {
 	Kind      byte
 	Targets   []PartitionID         // batch
-	Group     GroupID               // settlement
+	Group     ShareGroupID          // settlement
 	Partition PartitionID           // settlement, trim
 	Start     int64                 // trim
 	Once      kernel.IdempotencyKey // once, id
@@ -119,12 +119,12 @@ func (r *Reader) Next() bool {
 			r.Targets = append(r.Targets, PartitionID(r.Uvarint()))
 		}
 	case SectionSettlement:
-		r.Group, r.Partition = GroupID(r.Uvarint()), PartitionID(r.Uvarint())
+		r.Group, r.Partition = ShareGroupID(r.Uvarint()), PartitionID(r.Uvarint())
 	case SectionCommand:
 	case SectionTrim:
 		r.Partition, r.Start = PartitionID(r.Uvarint()), r.Offset()
 		return r.Err == nil
-	case SectionOnce:
+	case SectionQoS2:
 		r.Section.Once = r.Decoder.once()
 		return r.Err == nil
 	case SectionID:
@@ -138,7 +138,7 @@ func (r *Reader) Next() bool {
 	return r.Err == nil
 }
 
-func AppendSettlementSection(dst []byte, g GroupID, p PartitionID, settlement []byte) []byte {
+func AppendSettlementSection(dst []byte, g ShareGroupID, p PartitionID, settlement []byte) []byte {
 	dst = append(dst, SectionSettlement)
 	dst = binary.AppendUvarint(dst, uint64(g))
 	dst = binary.AppendUvarint(dst, uint64(p))
@@ -155,7 +155,7 @@ const IDSize = 1 + len(kernel.DedupID{})
 
 // AppendOnceSection appends the QoS 2 packet ID of the next batch.
 func AppendOnceSection(dst []byte, o *kernel.IdempotencyKey) []byte {
-	dst = AppendString(append(dst, SectionOnce), o.Session)
+	dst = AppendString(append(dst, SectionQoS2), o.Session)
 	dst = binary.AppendUvarint(dst, uint64(o.PacketID))
 	return binary.AppendUvarint(append(dst, o.Part), o.Epoch)
 }

@@ -98,12 +98,12 @@ func SetRetentionCommand(topic kernel.TopicID, r kernel.Retention, revision uint
 }
 
 // CreateGroupCommand creates a share group without limits. Its result has the ID.
-func CreateGroupCommand(spec GroupSpec, revision uint64) []byte {
+func CreateGroupCommand(spec ShareGroupSpec, revision uint64) []byte {
 	b := binary.AppendUvarint([]byte{cmdCreateGroup}, revision)
 	return appendGroupSpec(b, spec)
 }
 
-func appendGroupSpec(b []byte, s GroupSpec) []byte {
+func appendGroupSpec(b []byte, s ShareGroupSpec) []byte {
 	b = append(b, s.Topic[:]...)
 	b = append(b, byte(s.Address.Kind))
 	b = entry.AppendString(b, s.Address.Tenant)
@@ -113,7 +113,7 @@ func appendGroupSpec(b []byte, s GroupSpec) []byte {
 	return entry.AppendBool(b, s.FromStart)
 }
 
-func decodeGroupSpec(d *entry.Decoder) (s GroupSpec) {
+func decodeGroupSpec(d *entry.Decoder) (s ShareGroupSpec) {
 	s.Topic = d.TopicID()
 	s.Address.Kind = kernel.TopicKind(d.Byte())
 	s.Address.Tenant, s.Address.Group, s.Address.Topic = d.String(), d.String(), d.String()
@@ -121,7 +121,7 @@ func decodeGroupSpec(d *entry.Decoder) (s GroupSpec) {
 	return s
 }
 
-// SetOwnerCommand sets GroupSpec.Owner.
+// SetOwnerCommand sets ShareGroupSpec.Owner.
 func SetOwnerCommand(id GroupID, owner bool) []byte {
 	return entry.AppendBool(binary.AppendUvarint([]byte{cmdSetOwner}, uint64(id)), owner)
 }
@@ -140,7 +140,7 @@ func DropTopicCommand(id kernel.TopicID, revision uint64) []byte {
 func PutCommand(entries []kvstate.KV) []byte { return kvstate.AppendPuts([]byte{cmdPut}, entries) }
 
 // CreateAtCommand encodes the creation of a group at per-partition offsets.
-func CreateAtCommand(spec GroupSpec, offsets map[int32]int64, revision uint64) []byte {
+func CreateAtCommand(spec ShareGroupSpec, offsets map[int32]int64, revision uint64) []byte {
 	b := binary.AppendUvarint([]byte{cmdCreateAt}, revision)
 	b = entry.AppendBool(appendGroupSpec(b, spec), spec.Limits != nil)
 	if spec.Limits != nil {

@@ -14,7 +14,7 @@ type Dispatcher interface {
 	// the topic's first partition, or 0.
 	NewTopic(first PartitionID, ordered bool) *Topic
 	NewPartition(t *Topic, spec PartitionSpec) *Partition
-	NewShareGroup(t *Topic, spec GroupSpec) *ShareGroup
+	NewShareGroup(t *Topic, spec ShareGroupSpec) *ShareGroup
 	// Shards returns the number of shards. Each receives the events that have no Topic.
 	Shards() int
 	// Notify queues an event for the shard of its Topic.

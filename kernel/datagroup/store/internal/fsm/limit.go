@@ -22,7 +22,7 @@ func SetLimitsCommand(id GroupID, l *kernel.Limits, revision uint64) []byte {
 }
 
 // CreateLimitedCommand is CreateGroupCommand with spec.Limits.
-func CreateLimitedCommand(spec GroupSpec, revision uint64) []byte {
+func CreateLimitedCommand(spec ShareGroupSpec, revision uint64) []byte {
 	b := binary.AppendUvarint([]byte{cmdCreateLimited}, revision)
 	return appendLimits(appendGroupSpec(b, spec), spec.Limits)
 }

@@ -170,7 +170,7 @@ func (m *Machine) complete() {
 
 func (m *Machine) applySection(s *entry.Section) error {
 	switch s.Kind {
-	case entry.SectionOnce:
+	case entry.SectionQoS2:
 		s.Once.ID = m.key.ID
 		m.key = s.Once
 		return checkKey(&s.Once)

@@ -11,12 +11,12 @@ import (
 // noDispatch is a Dispatcher without shards.
 type noDispatch struct{}
 
-func (noDispatch) NewTopic(PartitionID, bool) *Topic             { return new(Topic) }
-func (noDispatch) NewPartition(*Topic, PartitionSpec) *Partition { return new(Partition) }
-func (noDispatch) NewShareGroup(*Topic, GroupSpec) *ShareGroup   { return new(ShareGroup) }
-func (noDispatch) Shards() int                                   { return 0 }
-func (noDispatch) Notify(Event)                                  {}
-func (noDispatch) Post()                                         {}
+func (noDispatch) NewTopic(PartitionID, bool) *Topic                { return new(Topic) }
+func (noDispatch) NewPartition(*Topic, PartitionSpec) *Partition    { return new(Partition) }
+func (noDispatch) NewShareGroup(*Topic, ShareGroupSpec) *ShareGroup { return new(ShareGroup) }
+func (noDispatch) Shards() int                                      { return 0 }
+func (noDispatch) Notify(Event)                                     {}
+func (noDispatch) Post()                                            {}
 
 // newTestMachine returns a Machine for applying commands.
 func newTestMachine() *Machine {

@@ -56,9 +56,9 @@ type groupSnapshot struct {
 }
 
 // spec returns the group's spec at snapshot time, without limits.
-func (g *groupSnapshot) spec() GroupSpec {
+func (g *groupSnapshot) spec() ShareGroupSpec {
 	s := &g.share.spec
-	return GroupSpec{Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart}
+	return ShareGroupSpec{Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart}
 }
 
 // Snapshot copies the tables. The caller must exclude Apply.

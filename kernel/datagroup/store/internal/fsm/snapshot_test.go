@@ -17,8 +17,8 @@ func TestSnapshotIsImmutable(t *testing.T) {
 	for i := range 5 {
 		mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: byte(i + 1)}, []PartitionSpec{{Retention: age}, {Index: 1}}, 1))
 		for k := range i {
-			a := kernel.GroupAddress{Tenant: "t", Group: fmt.Sprint("g", k)}
-			mustApply(t, m, CreateGroupCommand(GroupSpec{Topic: kernel.TopicID{15: byte(i + 1)}, Address: a, Owner: k%2 == 0}, 1))
+			a := kernel.ShareGroupAddress{Tenant: "t", Group: fmt.Sprint("g", k)}
+			mustApply(t, m, CreateGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{15: byte(i + 1)}, Address: a, Owner: k%2 == 0}, 1))
 		}
 	}
 	want := m.Snapshot().AppendTo(nil)

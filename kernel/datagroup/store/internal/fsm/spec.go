@@ -8,7 +8,7 @@ import (
 // IDs of partitions and share groups within a data group.
 type (
 	PartitionID = entry.PartitionID
-	GroupID     = entry.GroupID
+	GroupID     = entry.ShareGroupID
 )
 
 // MaxName is the longest tenant, group or topic name in bytes. Callers check it before they
@@ -24,9 +24,9 @@ type PartitionSpec struct {
 	Ordered bool
 }
 
-// GroupSpec asks for a share group: a window on each partition of a topic.
-type GroupSpec struct {
-	Address kernel.GroupAddress
+// ShareGroupSpec asks for a share group: a window on each partition of a topic.
+type ShareGroupSpec struct {
+	Address kernel.ShareGroupAddress
 	Topic   kernel.TopicID
 	// Owner groups prevent deletion of records that they have not settled.
 	Owner bool
@@ -53,13 +53,13 @@ type TopicInfo struct {
 	Partitions []PartitionInfo
 }
 
-// GroupInfo names a share group in listings.
-type GroupInfo struct {
+// ShareGroupInfo names a share group in listings.
+type ShareGroupInfo struct {
 	ID             GroupID
 	Revision       uint64 // as given at its creation
 	LimitsRevision uint64 // as given with its latest limits
 	Marks          Mark
-	Spec           GroupSpec
+	Spec           ShareGroupSpec
 }
 
 // Mark is a set of durable flags on a share group. The caller defines their meaning; the data

@@ -60,13 +60,13 @@ type ShareGroup struct {
 	revision   uint64
 	limited    uint64 // revision of its limits
 	marks      Mark
-	spec       GroupSpec // only Owner and Limits change
+	spec       ShareGroupSpec // only Owner and Limits change
 	ttlHistory TTLHistory
 	boundCount int // records bound to sessions
 }
 
 // Address returns the group's address. The caller must not change it.
-func (s *ShareGroup) Address() *kernel.GroupAddress { return &s.spec.Address }
+func (s *ShareGroup) Address() *kernel.ShareGroupAddress { return &s.spec.Address }
 
 // table holds the topics, partitions and share groups. Only the state machine changes
 // it, and so reads it without the lock. The exported methods take the lock.
@@ -131,14 +131,14 @@ func (tb *table) TopicInfos() []TopicInfo {
 }
 
 // GroupInfos lists the share groups by ID.
-func (tb *table) GroupInfos() []GroupInfo {
+func (tb *table) GroupInfos() []ShareGroupInfo {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
-	infos := make([]GroupInfo, 0, len(tb.groups))
+	infos := make([]ShareGroupInfo, 0, len(tb.groups))
 	for _, s := range tb.groups {
 		infos = append(infos, s.info())
 	}
-	slices.SortFunc(infos, func(a, b GroupInfo) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(infos, func(a, b ShareGroupInfo) int { return cmp.Compare(a.ID, b.ID) })
 	return infos
 }
 
@@ -152,8 +152,8 @@ func (t *Topic) info() TopicInfo {
 }
 
 // info describes the share group. The caller holds the table's lock.
-func (s *ShareGroup) info() GroupInfo {
-	return GroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, Spec: s.spec}
+func (s *ShareGroup) info() ShareGroupInfo {
+	return ShareGroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, Spec: s.spec}
 }
 
 // part returns the topic's partition with the given index, or nil.
@@ -182,25 +182,25 @@ func (tb *table) TopicIDs() []kernel.TopicID {
 	return slices.Collect(maps.Keys(tb.topics))
 }
 
-// GroupByName describes the share group of a topic with the given kernel.GroupAddress.Group.
-func (tb *table) GroupByName(topic kernel.TopicID, name string) (_ GroupInfo, ok bool) {
+// GroupByName describes the share group of a topic with the given kernel.ShareGroupAddress.Group.
+func (tb *table) GroupByName(topic kernel.TopicID, name string) (_ ShareGroupInfo, ok bool) {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	if s := tb.names[groupName{topic, name}]; s != nil {
 		return s.info(), true
 	}
-	return GroupInfo{}, false
+	return ShareGroupInfo{}, false
 }
 
 // GroupsOf lists the share groups of a topic.
-func (tb *table) GroupsOf(topic kernel.TopicID) []GroupInfo {
+func (tb *table) GroupsOf(topic kernel.TopicID) []ShareGroupInfo {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	t := tb.topics[topic]
 	if t == nil {
 		return nil
 	}
-	infos := make([]GroupInfo, len(t.groups))
+	infos := make([]ShareGroupInfo, len(t.groups))
 	for i, s := range t.groups {
 		infos[i] = s.info()
 	}
@@ -220,14 +220,14 @@ func (tb *table) PartitionUsage(id kernel.TopicID, index int32) (start, bytes in
 	return 0, 0, false
 }
 
-// GroupInfo describes a share group; ok is false if it does not exist.
-func (tb *table) GroupInfo(id GroupID) (_ GroupInfo, ok bool) {
+// ShareGroupInfo describes a share group; ok is false if it does not exist.
+func (tb *table) GroupInfo(id GroupID) (_ ShareGroupInfo, ok bool) {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	if s := tb.groups[id]; s != nil {
 		return s.info(), true
 	}
-	return GroupInfo{}, false
+	return ShareGroupInfo{}, false
 }
 
 // PartitionOf returns the partition of a topic with the given index, or nil.

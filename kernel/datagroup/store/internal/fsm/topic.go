@@ -156,7 +156,7 @@ func (m *Machine) createAt(d *entry.Decoder) CommandResult {
 
 // makeGroup makes a group that begins at offsets, if there are any, else as spec
 // says.
-func (m *Machine) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int64, revision uint64) (res CommandResult) {
+func (m *Machine) makeGroup(d *entry.Decoder, spec ShareGroupSpec, offsets map[int32]int64, revision uint64) (res CommandResult) {
 	t := m.topics[spec.Topic]
 	if d.Err != nil {
 		return res
@@ -190,7 +190,7 @@ func (m *Machine) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]
 
 // addGroup makes a share group without windows. The caller holds the table's
 // lock.
-func (m *Machine) addGroup(t *Topic, id GroupID, spec GroupSpec, revision uint64) *ShareGroup {
+func (m *Machine) addGroup(t *Topic, id GroupID, spec ShareGroupSpec, revision uint64) *ShareGroup {
 	g := m.Dispatcher.NewShareGroup(t, spec)
 	g.ID, g.topic, g.spec, g.revision, g.limited = id, t, spec, revision, revision
 	m.groups[id] = g

@@ -31,7 +31,7 @@ type State struct {
 
 // Window is the durable layer of a share group's window on one partition.
 type Window struct {
-	Group     entry.GroupID
+	Group     entry.ShareGroupID
 	Partition entry.PartitionID
 	Data      []byte // encoded by package sharegroup
 }
@@ -50,7 +50,7 @@ const (
 )
 
 // Add copies the durable layer of w.
-func (l *WindowList) Add(group entry.GroupID, partition entry.PartitionID, w *sharegroup.Window) {
+func (l *WindowList) Add(group entry.ShareGroupID, partition entry.PartitionID, w *sharegroup.Window) {
 	if cap(l.buf)-len(l.buf) < windowRoom {
 		l.buf = make([]byte, 0, windowChunk)
 	}
@@ -126,7 +126,7 @@ func Decode(b []byte) (*State, error) {
 	state := &State{Tables: d.Bytes()}
 	manifest := d.Bytes()
 	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		state.Windows = append(state.Windows, Window{entry.GroupID(d.Uvarint()), entry.PartitionID(d.Uvarint()), d.Bytes()})
+		state.Windows = append(state.Windows, Window{entry.ShareGroupID(d.Uvarint()), entry.PartitionID(d.Uvarint()), d.Bytes()})
 	}
 	if d.Err != nil {
 		return nil, d.Err

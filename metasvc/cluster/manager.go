@@ -23,8 +23,8 @@ import (
 // interruption.
 const callTime = 5 * time.Second
 
-// Node represents this process in the cluster. It is safe for concurrent use.
-type Node struct {
+// Manager represents this process in the cluster. It is safe for concurrent use.
+type Manager struct {
 	cfg       Config
 	log       zerolog.Logger
 	keys      *keys // nil without TLS
@@ -68,7 +68,7 @@ type Node struct {
 }
 
 // Open starts listening. Requests that need the Raft groups succeed only after Attach.
-func Open(cfg Config) (*Node, error) {
+func Open(cfg Config) (*Manager, error) {
 	n, err := newNode(cfg)
 	if err != nil {
 		return nil, errors.Join(err, cfg.Listener.Close())
@@ -87,11 +87,11 @@ func Open(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-func newNode(cfg Config) (*Node, error) {
+func newNode(cfg Config) (*Manager, error) {
 	if cfg.TLS == nil && !kernel.Loopback(cfg.Listener.Addr()) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
+	n := &Manager{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n, transport.KindRPC, newCaller)
 	n.brokers = newBrokerConns(n)
@@ -127,70 +127,70 @@ func newNode(cfg Config) (*Node, error) {
 }
 
 // Self returns this node's identity.
-func (n *Node) Self() Identity { return *n.self.Load() }
+func (mgr *Manager) Self() Identity { return *mgr.self.Load() }
 
 // Transport returns a new transport for a Raft group. The group's previous transport must
 // be closed.
-func (n *Node) Transport(group uint32) (raft.Transport, error) { return n.mux.Group(group) }
+func (mgr *Manager) Transport(group uint32) (raft.Transport, error) { return mgr.mux.Group(group) }
 
 // Attach registers the Raft groups and starts heartbeats and reconciliation. Only the
 // first call has an effect. From then on the Node opens and deletes replicas as
 // the catalog assigns them.
-func (n *Node) Attach(r Replicas) {
-	n.attach.Do(func() {
-		n.replicas.Store(&r)
-		n.work.Go(n.heartbeatLoop)
-		n.work.Go(n.observe)
-		n.work.Go(n.reconcile)
+func (mgr *Manager) Attach(r Replicas) {
+	mgr.attach.Do(func() {
+		mgr.replicas.Store(&r)
+		mgr.work.Go(mgr.heartbeatLoop)
+		mgr.work.Go(mgr.observe)
+		mgr.work.Go(mgr.reconcile)
 	})
 }
 
 // Refused returns the reason why the cluster has rejected this node, or nil.
-func (n *Node) Refused() error {
-	if r := n.refusal.Load(); r != nil {
+func (mgr *Manager) Refused() error {
+	if r := mgr.refusal.Load(); r != nil {
 		return r
 	}
 	return nil
 }
 
 // expel records that the cluster has rejected this node.
-func (n *Node) expel(r *Refusal) {
-	if !n.refusal.CompareAndSwap(nil, r) {
+func (mgr *Manager) expel(r *Refusal) {
+	if !mgr.refusal.CompareAndSwap(nil, r) {
 		return
 	}
-	n.log.Error().Str("reason", r.Reason).Msg("this node is no longer a member of the cluster")
-	if n.cfg.OnRefused != nil {
-		n.cfg.OnRefused(r)
+	mgr.log.Error().Str("reason", r.Reason).Msg("this node is no longer a member of the cluster")
+	if mgr.cfg.OnRefused != nil {
+		mgr.cfg.OnRefused(r)
 	}
 }
 
 // dial connects to another node, using TLS if it is configured.
-func (n *Node) dial(ctx context.Context, address string) (net.Conn, error) {
+func (mgr *Manager) dial(ctx context.Context, address string) (net.Conn, error) {
 	c, err := dialer.DialContext(ctx, "tcp", address)
-	if err != nil || n.keys == nil {
+	if err != nil || mgr.keys == nil {
 		return c, err
 	}
-	return n.keys.client(ctx, c)
+	return mgr.keys.client(ctx, c)
 }
 
 // Detach stops heartbeats and reconciliation and waits for them. Afterwards the Node no
 // longer opens or closes replicas.
-func (n *Node) Detach() {
-	n.cancel()
-	n.work.Wait()
+func (mgr *Manager) Detach() {
+	mgr.cancel()
+	mgr.work.Wait()
 }
 
 // Close closes all connections and waits for the Node's goroutines. Call Detach and close
 // the Raft groups first, because they lose their transports.
-func (n *Node) Close() error {
+func (mgr *Manager) Close() error {
 	err := ErrClosed
-	n.closed.Do(func() {
-		n.Detach()
-		n.links.close()
-		n.rpc.close()
-		n.brokers.close()
-		n.sends.Wait()
-		err = n.mux.Close()
+	mgr.closed.Do(func() {
+		mgr.Detach()
+		mgr.links.close()
+		mgr.rpc.close()
+		mgr.brokers.close()
+		mgr.sends.Wait()
+		err = mgr.mux.Close()
 	})
 	return err
 }

@@ -12,8 +12,8 @@ func (m *Consumer) Unacked() (n int) {
 
 // Settled reports for each offset of a partition whether a share group has settled it.
 // It returns nil if the group or partition does not exist.
-func (g *Group) Settled(id GroupID, partition int32, offsets []int64) (settled []bool) {
-	sh := g.shareGroup(id)
+func (rep *Replica) Settled(id ShareGroupID, partition int32, offsets []int64) (settled []bool) {
+	sh := rep.shareGroup(id)
 	if sh == nil {
 		return nil
 	}
