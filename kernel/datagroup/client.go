@@ -57,7 +57,7 @@ func New(cfg Config) *Client {
 	return c
 }
 
-// Close fails the appends that wait for a leader and ends the members that need one. It does not
+// Close fails the appends that wait for a leader and ends the consumers that need one. It does not
 // block.
 func (c *Client) Close() { c.cancel() }
 
@@ -68,7 +68,7 @@ func (c *Client) Close() { c.cancel() }
 // completes with CodeUnavailable. One whose outcome is unknown completes with CodeUnknown. Appends
 // to a process that has ended count as stored, because its queues were deleted.
 //
-// A member joins again at each new leader. Its Receiver gets the unacked records again unless it
+// A consumer joins again at each new leader. Its Receiver gets the unacked records again unless it
 // is a kernel.Holder. An exclusive consumer of a replicated queue ends with CodeFenced instead.
 // A fetching consumer joins only at this node's leader, is a Fetcher, and ends with the term.
 func (c *Client) Group(loc kernel.Location) Group { return c.group(loc) }
@@ -91,7 +91,7 @@ func (c *Client) group(loc kernel.Location) *group {
 }
 
 // Ops returns a client for the other operations of the group at loc. The leader runs them after
-// the acks that this node's members have made before.
+// the acks that this node's consumers have made before.
 func (c *Client) Ops(loc kernel.Location) datagrouppb.GroupClient {
 	return datagrouppb.NewGroupClient(opsConn{c.cfg.Router.At(loc), c.group(loc)})
 }
@@ -175,9 +175,9 @@ type group struct {
 	calls sync.RWMutex
 
 	mu      sync.Mutex
-	local   *server       // nil unless this node leads
-	remote  *memberStream // the latest one, or nil
-	changed notifier      // local, its pause or remote has changed, or the process has ended
+	local   *server         // nil unless this node leads
+	remote  *consumerStream // the latest one, or nil
+	changed notifier        // local, its pause or remote has changed, or the process has ended
 	dialing bool
 	waiters int // for a link
 	queue   appendQueue

@@ -269,7 +269,7 @@ func (q *queueTerm) Append(a *Append, done kernel.Completion, token uint64) erro
 	return q.store.Append(q.set, a.Record, done, token)
 }
 
-func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver) (Member, error) {
+func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
 	if q.ctx.Err() != nil {
 		return nil, rpc.ErrNotLeader
 	}
@@ -280,7 +280,7 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 		return nil, err
 	}
 	c.SetEpoch(req.Epoch)
-	m := &queueMember{Consumer: c, queue: q.testQueue}
+	m := &queueConsumer{Consumer: c, queue: q.testQueue}
 	if opt.Replay != nil {
 		m.replayStart = append([]int64{0}[:1-len(opt.Replay.Resume)], opt.Replay.Resume...)
 	}
@@ -297,18 +297,18 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 	return m, nil
 }
 
-type queueMember struct {
+type queueConsumer struct {
 	*store.Consumer
 	queue       *testQueue
 	replayStart []int64
 	left        sync.Once
 }
 
-func (m *queueMember) ReplayStart() []int64 { return m.replayStart }
+func (m *queueConsumer) ReplayStart() []int64 { return m.replayStart }
 
-func (m *queueMember) Leave() { m.left.Do(func() { m.Consumer.Leave() }) }
+func (m *queueConsumer) Leave() { m.left.Do(func() { m.Consumer.Leave() }) }
 
-func (m *queueMember) Abandon() {
+func (m *queueConsumer) Abandon() {
 	m.left.Do(func() {
 		m.Consumer.Leave()
 		m.queue.joinMu.Lock()
@@ -317,14 +317,14 @@ func (m *queueMember) Abandon() {
 	})
 }
 
-func (m *queueMember) Commit(ctx context.Context, acks []kernel.Ack) error {
+func (m *queueConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
 	}
 	return m.queue.store.SyncAcks(ctx, m.Consumer)
 }
 
-func (m *queueMember) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+func (m *queueConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
 	return m.Consumer.Read(r, fn), nil
 }
 
@@ -371,9 +371,9 @@ func (o *outcomes) await(t testing.TB, n int) map[uint64]kernel.Result {
 	return o.results
 }
 
-// consumer records what a Receiver is told.
-type consumer struct {
-	Member
+// testConsumer records what a Receiver is told.
+type testConsumer struct {
+	Consumer
 	t testing.TB
 
 	mu        sync.Mutex
@@ -385,7 +385,7 @@ type consumer struct {
 	onDeliver func([]kernel.Delivery)
 }
 
-func (c *consumer) Deliver(batch []kernel.Delivery) {
+func (c *testConsumer) Deliver(batch []kernel.Delivery) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range batch {
@@ -397,15 +397,15 @@ func (c *consumer) Deliver(batch []kernel.Delivery) {
 	}
 }
 
-func (c *consumer) Ended(reason error) { c.locked(func() { c.ended = reason }) }
+func (c *testConsumer) Ended(reason error) { c.locked(func() { c.ended = reason }) }
 
-func (c *consumer) Admit(records, _ int) bool {
+func (c *testConsumer) Admit(records, _ int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.admit == nil || c.admit(records)
 }
 
-func (c *consumer) Bound(ids []uint16, err error) {
+func (c *testConsumer) Bound(ids []uint16, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range ids {
@@ -413,7 +413,7 @@ func (c *consumer) Bound(ids []uint16, err error) {
 	}
 }
 
-func (c *consumer) Received(ids []uint16, err error) {
+func (c *testConsumer) Received(ids []uint16, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range ids {
@@ -421,14 +421,14 @@ func (c *consumer) Received(ids []uint16, err error) {
 	}
 }
 
-func (c *consumer) locked(fn func()) {
+func (c *testConsumer) locked(fn func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fn()
 }
 
 // until waits for a condition on the consumer's fields.
-func (c *consumer) until(what string, cond func() bool) {
+func (c *testConsumer) until(what string, cond func() bool) {
 	c.t.Helper()
 	eventually(c.t, what, func() (ok bool) {
 		c.locked(func() { ok = cond() })
@@ -436,7 +436,7 @@ func (c *consumer) until(what string, cond func() bool) {
 	})
 }
 
-func (c *consumer) offsets() (list []int64) {
+func (c *testConsumer) offsets() (list []int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range c.got {
@@ -446,7 +446,7 @@ func (c *consumer) offsets() (list []int64) {
 }
 
 // expect waits for deliveries and checks the offsets of all so far.
-func (c *consumer) expect(want ...int64) {
+func (c *testConsumer) expect(want ...int64) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("%d records are delivered", len(want)), func() bool { return len(c.got) >= len(want) })
 	if got := c.offsets(); !slices.Equal(got, want) {
@@ -454,7 +454,7 @@ func (c *consumer) expect(want ...int64) {
 	}
 }
 
-func (c *consumer) awaitOutcome(of map[uint16]error, id uint16) (err error) {
+func (c *testConsumer) awaitOutcome(of map[uint16]error, id uint16) (err error) {
 	c.t.Helper()
 	c.until("the QoS 2 call has an outcome", func() (ok bool) {
 		err, ok = of[id]
@@ -465,7 +465,7 @@ func (c *consumer) awaitOutcome(of map[uint16]error, id uint16) (err error) {
 
 // holder is a consumer that keeps its deliveries across a failover.
 type holder struct {
-	*consumer
+	*testConsumer
 	holding, lost []kernel.RecordID
 }
 
@@ -478,11 +478,11 @@ func (h *holder) Lost(records []kernel.RecordID) {
 	h.locked(func() { h.lost = append(h.lost, records...) })
 }
 
-func (q *testQueue) newConsumer() *consumer {
-	return &consumer{t: q.t, bound: map[uint16]error{}, received: map[uint16]error{}}
+func (q *testQueue) newConsumer() *testConsumer {
+	return &testConsumer{t: q.t, bound: map[uint16]error{}, received: map[uint16]error{}}
 }
 
-func (q *testQueue) joinAs(node int, opt kernel.ConsumerOptions, to kernel.Receiver) Member {
+func (q *testQueue) joinAs(node int, opt kernel.ConsumerOptions, to kernel.Receiver) Consumer {
 	q.t.Helper()
 	m, err := q.nodes[node].Group(q.loc).Join(q.t.Context(), &JoinRequest{Options: opt, Epoch: 1}, to)
 	if err != nil {
@@ -491,10 +491,10 @@ func (q *testQueue) joinAs(node int, opt kernel.ConsumerOptions, to kernel.Recei
 	return m
 }
 
-func (q *testQueue) join(node int, opt kernel.ConsumerOptions) *consumer {
+func (q *testQueue) join(node int, opt kernel.ConsumerOptions) *testConsumer {
 	q.t.Helper()
 	c := q.newConsumer()
-	c.Member = q.joinAs(node, opt, c)
+	c.Consumer = q.joinAs(node, opt, c)
 	return c
 }
 
@@ -503,13 +503,13 @@ func (q *testQueue) joinHolder(node int) *holder {
 	if _, err := q.store.FenceSession(q.t.Context(), kernel.SessionName("/", "s"), 1, 0); err != nil {
 		q.t.Fatal(err)
 	}
-	h := &holder{consumer: q.newConsumer()}
-	h.Member = q.joinAs(node, kernel.ConsumerOptions{Session: "s"}, h)
+	h := &holder{testConsumer: q.newConsumer()}
+	h.Consumer = q.joinAs(node, kernel.ConsumerOptions{Session: "s"}, h)
 	return h
 }
 
 // awaitDetached waits until the consumer has noticed the loss of its leader.
-func (c *consumer) awaitDetached() {
+func (c *testConsumer) awaitDetached() {
 	c.t.Helper()
-	eventually(c.t, "the member has no leader", func() bool { return c.Member.(*member).current() == nil })
+	eventually(c.t, "the consumer has no leader", func() bool { return c.Consumer.(*consumer).current() == nil })
 }

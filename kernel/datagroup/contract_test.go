@@ -62,7 +62,7 @@ func (f groupFunc) Append(a *Append, done kernel.Completion, token uint64) error
 	return f(a, done, token)
 }
 
-func (groupFunc) Join(context.Context, *JoinRequest, kernel.Receiver) (Member, error) {
+func (groupFunc) Join(context.Context, *JoinRequest, kernel.Receiver) (Consumer, error) {
 	return nil, errors.ErrUnsupported
 }
 

@@ -89,9 +89,9 @@ func decodeTargets(msg *datagrouppb.Targets) *Targets {
 	return t
 }
 
-func encodeJoin(req *JoinRequest) *datagrouppb.MemberJoin {
+func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 	o := &req.Options
-	msg := &datagrouppb.MemberJoin{
+	msg := &datagrouppb.ConsumerJoin{
 		Topic: bytes.Clone(req.Topic[:]), Group: []byte(req.Group), Revision: req.Revision, Connection: uint64(req.Connection),
 		Epoch: req.Epoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
 		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
@@ -99,7 +99,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.MemberJoin {
 		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch),
 	}
 	if r := o.Replay; r != nil {
-		msg.Replay = &datagrouppb.MemberReplay{From: kernelpb.NewPosition(r.From), Resume: r.Resume, Unfiltered: r.Unfiltered}
+		msg.Replay = &datagrouppb.ConsumerReplay{From: kernelpb.NewPosition(r.From), Resume: r.Resume, Unfiltered: r.Unfiltered}
 		for _, value := range r.Filter {
 			msg.Replay.Filter = append(msg.Replay.Filter, []byte(value))
 		}
@@ -108,7 +108,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.MemberJoin {
 }
 
 // decodeJoin leaves Options.SharedPrefetch to the caller.
-func decodeJoin(msg *datagrouppb.MemberJoin) *JoinRequest {
+func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 	req := &JoinRequest{
 		Topic: kernelpb.TopicID(msg.Topic), Group: string(msg.Group), Revision: msg.Revision,
 		Connection: kernel.ConnectionID(msg.Connection), Epoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
@@ -189,7 +189,7 @@ func (d *decodedDeliveries) decode(msg *datagrouppb.Deliveries) (_ []kernel.Deli
 }
 
 // callQoS2 makes the call on m.
-func callQoS2(m Member, c qos2Call) {
+func callQoS2(m Consumer, c qos2Call) {
 	switch c.kind {
 	case datagrouppb.QoS2Call_BIND:
 		m.BindQoS2(c.id, c.record.Partition, c.record.Offset)

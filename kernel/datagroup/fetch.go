@@ -76,19 +76,19 @@ type LogSource interface {
 	OpenLog(ctx context.Context, p Partition, revision uint64) (_ Log, epoch int32, _ error)
 }
 
-// Fetcher is a Member that joined with ConsumerOptions.Fetches, which is possible only on the
+// Fetcher is a Consumer that joined with ConsumerOptions.Fetches, which is possible only on the
 // leader's node.
 type Fetcher interface {
-	Member
+	Consumer
 	// StartFetch starts a fetch without blocking. The previous one must have ended. It must not
 	// be called concurrently with itself or Acknowledge.
 	StartFetch(*kernel.Fetch)
 	// StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
 	StopFetch()
-	// Held returns the number of records that the member has not settled.
+	// Held returns the number of records that the consumer has not settled.
 	Held() int
 	// Acknowledge applies acks and sets their Stale fields. wait blocks until they are
-	// committed. After an error the member is unusable.
+	// committed. After an error the consumer is unusable.
 	Acknowledge(acks []kernel.Ack) (settled int, wait func(context.Context) error, err error)
 }
 

@@ -25,7 +25,7 @@ type Group interface {
 	Append(a *Append, done kernel.Completion, token uint64) error
 	// Join adds a consumer to a share group. to may be nil for a pull or fetching consumer.
 	// Errors: CodeNotFound, CodeAccessRefused (exclusive use), CodeFenced (session epoch).
-	Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error)
+	Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error)
 }
 
 // Partition names a partition of a topic.
@@ -70,7 +70,7 @@ type JoinRequest struct {
 	Options  kernel.ConsumerOptions
 	// Connection identifies the consumer's client in listings.
 	Connection kernel.ConnectionID
-	// Epoch is the attachment of Options.Session. Joining ends the session's members of
+	// Epoch is the attachment of Options.Session. Joining ends the session's consumers of
 	// earlier epochs in that share group.
 	Epoch uint64
 	// Held lists records that the consumer holds from an earlier leader. They are reacquired
@@ -85,7 +85,7 @@ type JoinRequest struct {
 // deliveries of a session's groups in publish order.
 func (r *JoinRequest) ordered() bool { return kernel.ShareGroupAddress{Group: r.Group}.IsSession() }
 
-// Abandoner is a Member that can be removed without its consumer's consent, because its node
+// Abandoner is a Consumer that can be removed without its client's consent, because its node
 // is unreachable or it is about to join again.
 type Abandoner interface {
 	// Abandon is Leave, except that an auto-delete queue waits for the consumer to return. It
@@ -93,12 +93,12 @@ type Abandoner interface {
 	Abandon()
 }
 
-// Member is one consumer of a share group. It is safe for concurrent use. Methods that wait
+// Consumer is one client of a share group. It is safe for concurrent use. Methods that wait
 // must not be called from the Receiver.
-type Member interface {
+type Consumer interface {
 	// Credit allows n more deliveries; a negative n withdraws unused credit. It never blocks.
 	Credit(n int)
-	// Settle settles the records first..last that the member holds. It never blocks.
+	// Settle settles the records first..last that the consumer holds. It never blocks.
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	// Commit is Settle that waits until these and all earlier acks are durable. It fails if
 	// the leader has changed since any of the records was delivered.
@@ -106,11 +106,11 @@ type Member interface {
 	// Acquire takes up to max records without credit and passes them to fn, with the number
 	// that are still ready. fn is not called if a kernel.FlowController defers the records.
 	Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error
-	// SetSharedPrefetch puts the member under a shared limit, unless it has one. held returns
+	// SetSharedPrefetch puts the consumer under a shared limit, unless it has one. held returns
 	// its unacked count and is called while delivery is paused.
 	SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int)
-	// ReplayStart returns the first offset that a replaying member reads in each partition, or
-	// nil for a member that competes.
+	// ReplayStart returns the first offset that a replaying consumer reads in each partition, or
+	// nil for a consumer that competes.
 	ReplayStart() []int64
 	// Stop ends delivery and keeps the unacked records. Leave also requeues them. No Deliver
 	// call follows either, and an auto-delete queue without consumers is deleted before they

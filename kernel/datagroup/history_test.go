@@ -194,7 +194,7 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 
 // historyConsumer acks at random and checks its limits.
 type historyConsumer struct {
-	*consumer
+	*testConsumer
 	pool    *kernel.SharedPrefetch // nil = none
 	pooled  *atomic.Int64          // unacked deliveries under pool
 	credit  int
@@ -226,7 +226,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			if i >= 2 {
 				h.pool, h.pooled = pool, pooled
 			}
-			h.consumer = queues[i%2].join(node, kernel.ConsumerOptions{SharedPrefetch: h.pool})
+			h.testConsumer = queues[i%2].join(node, kernel.ConsumerOptions{SharedPrefetch: h.pool})
 			h.onDeliver = func(batch []kernel.Delivery) {
 				if h.credit -= len(batch); h.credit+h.owed < 0 {
 					t.Errorf("violation: %d deliveries exceed the credit", -h.credit-h.owed)
@@ -307,7 +307,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 		}
 	}
 	for _, pool := range pools {
-		if free := pool.Take(&remoteMember{}, 2*prefetch); free != prefetch {
+		if free := pool.Take(&remoteConsumer{}, 2*prefetch); free != prefetch {
 			t.Errorf("violation: %d units of the shared prefetch are free at the end, want %d", free, prefetch)
 		}
 	}

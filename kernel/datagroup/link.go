@@ -11,10 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Member, error)
+type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Consumer, error)
 
-// link is this node's way to one leader for its members: a local term or a member stream. When
-// its context ends, the members join again.
+// link is this node's way to one leader for its consumers: a local term or a consumer stream. When
+// its context ends, the consumers join again.
 type link struct {
 	ctx    context.Context
 	join   joinFunc
@@ -25,8 +25,8 @@ type link struct {
 	sessions map[string]*siblings // by JoinRequest.Group
 }
 
-// siblings counts the ordered members of one session on a link. After a failover none gets credit
-// until all have joined again, because the leader can merge only the groups that have a member.
+// siblings counts the ordered consumers of one session on a link. After a failover none gets credit
+// until all have joined again, because the leader can merge only the groups that have a consumer.
 type siblings struct {
 	count int           // guarded by link.mu
 	moved chan struct{} // closed when all have left or joined elsewhere
@@ -52,7 +52,7 @@ func (l *link) add(a *attachment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attached[a] = struct{}{}
-	if name := a.member.session; name != "" {
+	if name := a.consumer.session; name != "" {
 		if l.sessions[name] == nil {
 			l.sessions[name] = &siblings{moved: make(chan struct{})}
 		}
@@ -69,7 +69,7 @@ func (l *link) remove(a *attachment) {
 	delete(l.attached, a)
 }
 
-// moved records that an ordered member of a session has left l or joined again. The channel is
+// moved records that an ordered consumer of a session has left l or joined again. The channel is
 // closed once that holds for all of them.
 func (l *link) moved(session string) <-chan struct{} {
 	l.mu.Lock()
@@ -82,14 +82,14 @@ func (l *link) moved(session string) <-chan struct{} {
 	return s.moved
 }
 
-// setPaused holds back or releases the members' QoS 2 calls and Holders' acks. None is being passed
+// setPaused holds back or releases the consumers' QoS 2 calls and Holders' acks. None is being passed
 // on when it returns.
 func (l *link) setPaused(paused bool) {
 	l.paused.Store(paused)
 	for _, a := range l.attachments() {
-		a.member.mu.Lock()
-		a.member.flush()
-		a.member.mu.Unlock()
+		a.consumer.mu.Lock()
+		a.consumer.flush()
+		a.consumer.mu.Unlock()
 	}
 }
 
@@ -134,12 +134,12 @@ func (g *group) link() *link {
 	return nil
 }
 
-// dial opens a member stream on behalf of all callers of awaitLink.
+// dial opens a consumer stream on behalf of all callers of awaitLink.
 func (g *group) dial() {
 	var retry backoff
 	for {
 		located := g.client.cfg.Router.Changed()
-		s, err := g.openMembers()
+		s, err := g.openConsumers()
 		g.mu.Lock()
 		if err == nil {
 			g.remote = s

@@ -9,37 +9,37 @@ import (
 
 var errQoS2Unknown = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: the leader of the data group has changed")
 
-// qos2Call is a call of one of Member's QoS 2 methods.
+// qos2Call is a call of one of Consumer's QoS 2 methods.
 type qos2Call struct {
 	kind   datagrouppb.QoS2Call_Kind
 	id     kernel.QoS2ID
 	record kernel.RecordID
 }
 
-// qos2Methods implements Member's QoS 2 methods with one function.
+// qos2Methods implements Consumer's QoS 2 methods with one function.
 type qos2Methods struct{ caller interface{ qos2(qos2Call) } }
 
-// BindQoS2 implements Member.
+// BindQoS2 implements Consumer.
 func (q qos2Methods) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	q.caller.qos2(qos2Call{datagrouppb.QoS2Call_BIND, id, kernel.RecordID{Partition: partition, Offset: offset}})
 }
 
-// AcceptQoS2 implements Member.
+// AcceptQoS2 implements Consumer.
 func (q qos2Methods) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	q.caller.qos2(qos2Call{datagrouppb.QoS2Call_ACCEPT, id, kernel.RecordID{Partition: partition, Offset: offset}})
 }
 
-// RejectQoS2 implements Member.
+// RejectQoS2 implements Consumer.
 func (q qos2Methods) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	q.caller.qos2(qos2Call{datagrouppb.QoS2Call_REJECT, id, kernel.RecordID{Partition: partition, Offset: offset}})
 }
 
-// CompleteQoS2 implements Member.
+// CompleteQoS2 implements Consumer.
 func (q qos2Methods) CompleteQoS2(id kernel.QoS2ID) {
 	q.caller.qos2(qos2Call{kind: datagrouppb.QoS2Call_COMPLETE, id: id})
 }
 
-// qos2State tracks a member's QoS 2 calls. member.mu guards it.
+// qos2State tracks a consumer's QoS 2 calls. consumer.mu guards it.
 type qos2State struct {
 	queued []qos2Call // wait for a leader that is not paused
 	// pending holds the packet IDs that await Bound and Received from the current leader.
@@ -52,7 +52,7 @@ func (q *qos2State) unfinished() bool {
 	return q != nil && q.bound+len(q.queued)+len(q.pending[0])+len(q.pending[1]) > 0
 }
 
-func (m *member) qos2(c qos2Call) {
+func (m *consumer) qos2(c qos2Call) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.calls == nil {
@@ -69,7 +69,7 @@ func (m *member) qos2(c qos2Call) {
 }
 
 // flushQoS2 passes the queued calls to the leader, or fails them if there is none. The caller holds mu.
-func (m *member) flushQoS2() {
+func (m *consumer) flushQoS2() {
 	q, a := m.calls, m.at
 	if q == nil {
 		return
@@ -93,7 +93,7 @@ func (m *member) flushQoS2() {
 
 // failQoS2 reports that the pending calls will get no outcome. The caller holds mu, and may be
 // the Receiver.
-func (m *member) failQoS2() {
+func (m *consumer) failQoS2() {
 	if m.calls == nil {
 		return
 	}
@@ -109,8 +109,8 @@ func (m *member) failQoS2() {
 	}
 }
 
-// dropBinds forgets the queued binds of records that the member has lost. The caller holds mu.
-func (m *member) dropBinds(lost []kernel.RecordID) {
+// dropBinds forgets the queued binds of records that the consumer has lost. The caller holds mu.
+func (m *consumer) dropBinds(lost []kernel.RecordID) {
 	if q := m.calls; q != nil {
 		before := len(q.queued)
 		q.queued = slices.DeleteFunc(q.queued, func(c qos2Call) bool {
@@ -129,7 +129,7 @@ func (a *attachment) Received(ids []uint16, err error) {
 }
 
 func (a *attachment) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
-	m := a.member
+	m := a.consumer
 	m.mu.Lock()
 	current := m.at == a && m.calls != nil // otherwise the calls have failed already
 	if current {

@@ -19,22 +19,22 @@ const drainTimeout = 2 * time.Second
 type server struct {
 	group  Group
 	router *rpc.Router
-	link   *link // of this node's members; its context is the term
+	link   *link // of this node's consumers; its context is the term
 
-	mu        sync.Mutex
-	admit     context.Context // ends with the term or at a pause
-	stopAdmit context.CancelFunc
-	pauses    int
-	appending int                      // open append streams
-	appenders map[uint64]*appendServer // the latest append stream, by client
-	consumers map[uint64]*memberServer // by client
-	changed   notifier                 // a stream has ended or confirmed the pause
+	mu              sync.Mutex
+	admit           context.Context // ends with the term or at a pause
+	stopAdmit       context.CancelFunc
+	pauses          int
+	appending       int                        // open append streams
+	appenders       map[uint64]*appendServer   // the latest append stream, by client
+	consumerServers map[uint64]*consumerServer // by client
+	changed         notifier                   // a stream has ended or confirmed the pause
 }
 
 func newServer(ctx context.Context, router *rpc.Router, g Group) *server {
 	s := &server{
 		group: g, router: router, link: newLink(ctx, g.Join),
-		appenders: make(map[uint64]*appendServer), consumers: make(map[uint64]*memberServer),
+		appenders: make(map[uint64]*appendServer), consumerServers: make(map[uint64]*consumerServer),
 	}
 	s.admit, s.stopAdmit = context.WithCancel(ctx)
 	return s
@@ -53,7 +53,7 @@ func (s *server) pause() {
 	defer s.mu.Unlock()
 	s.pauses++
 	s.stopAdmit()
-	for _, c := range s.consumers {
+	for _, c := range s.consumerServers {
 		c.setPaused(true)
 	}
 }
@@ -65,7 +65,7 @@ func (s *server) drain(ctx context.Context) {
 	for ctx.Err() == nil {
 		s.mu.Lock()
 		busy, changed := s.appending > 0, s.changed.wait()
-		for _, c := range s.consumers {
+		for _, c := range s.consumerServers {
 			busy = busy || !c.paused
 		}
 		s.mu.Unlock()
@@ -87,7 +87,7 @@ func (s *server) resume() {
 	}
 	s.admit, s.stopAdmit = context.WithCancel(s.link.ctx)
 	s.link.setPaused(false)
-	for _, c := range s.consumers {
+	for _, c := range s.consumerServers {
 		c.setPaused(false)
 	}
 }

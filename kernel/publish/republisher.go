@@ -48,9 +48,9 @@ type republisher struct {
 	cancel context.CancelFunc
 	routed atomic.Uint64
 
-	consumer datagroup.Member // set before the first delivery
-	arrived  chan struct{}    // signaled when next gets records
-	stored   chan struct{}    // signaled when inFlight may have reached 0
+	consumer datagroup.Consumer // set before the first delivery
+	arrived  chan struct{}      // signaled when next gets records
+	stored   chan struct{}      // signaled when inFlight may have reached 0
 
 	// Only run sets these, between rounds.
 	route     *compiledRoute

@@ -39,7 +39,7 @@ type Subscribed struct {
 	Err      error
 }
 
-// Consumer is the part of a datagroup.Member that a subscriber uses. The session stops it.
+// Consumer is the part of a datagroup.Consumer that a subscriber uses. The session stops it.
 type Consumer interface {
 	Credit(n int)
 	Settle(o kernel.Outcome, partition int32, first, last int64)

@@ -14,7 +14,7 @@ import (
 // Consumer is a client's member of a share group. It counts the client's traffic, and is safe
 // for concurrent use.
 type Consumer struct {
-	datagroup.Member
+	datagroup.Consumer
 	client   *Client
 	address  kernel.ShareGroupAddress
 	options  kernel.ConsumerOptions
@@ -111,7 +111,7 @@ func (c *Client) join(ctx context.Context, at datagroup.Group, g shareGroup, opt
 		}
 	}
 	var err error
-	m.Member, err = at.Join(ctx, &datagroup.JoinRequest{
+	m.Consumer, err = at.Join(ctx, &datagroup.JoinRequest{
 		Topic: g.Topic, Group: g.Address.Group, Revision: g.revision, Options: opt, Connection: c.id, Epoch: epoch,
 	}, to)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
@@ -149,18 +149,18 @@ func (m *Consumer) Options() kernel.ConsumerOptions {
 // SetPrefetch changes the prefetch that listings show. The caller enforces it with Credit.
 func (m *Consumer) SetPrefetch(n int) { m.prefetch.Store(int64(n)) }
 
-// Settle implements datagroup.Member.
+// Settle implements datagroup.Consumer.
 func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	m.countSettled(o, first, last)
-	m.Member.Settle(o, partition, first, last)
+	m.Consumer.Settle(o, partition, first, last)
 }
 
-// Commit implements datagroup.Member.
+// Commit implements datagroup.Consumer.
 func (m *Consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		m.countSettled(a.Outcome, a.First, a.Last)
 	}
-	return m.Member.Commit(ctx, acks)
+	return m.Consumer.Commit(ctx, acks)
 }
 
 func (m *Consumer) countSettled(o kernel.Outcome, first, last int64) {
@@ -169,29 +169,29 @@ func (m *Consumer) countSettled(o kernel.Outcome, first, last int64) {
 	}
 }
 
-// AcceptQoS2 implements datagroup.Member.
+// AcceptQoS2 implements datagroup.Consumer.
 func (m *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	m.client.counters.Settled.Add(1)
-	m.Member.AcceptQoS2(id, partition, offset)
+	m.Consumer.AcceptQoS2(id, partition, offset)
 }
 
-// RejectQoS2 implements datagroup.Member.
+// RejectQoS2 implements datagroup.Consumer.
 func (m *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	m.client.counters.Settled.Add(1)
-	m.Member.RejectQoS2(id, partition, offset)
+	m.Consumer.RejectQoS2(id, partition, offset)
 }
 
-// Acquire implements datagroup.Member.
+// Acquire implements datagroup.Consumer.
 func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
-	return m.Member.Acquire(max, func(batch []kernel.Delivery, ready int64) {
+	return m.Consumer.Acquire(max, func(batch []kernel.Delivery, ready int64) {
 		m.client.counters.Delivered(batch, m.options.AutoSettle)
 		fn(batch, ready)
 	})
 }
 
-// Leave implements datagroup.Member.
+// Leave implements datagroup.Consumer.
 func (m *Consumer) Leave() {
-	m.Member.Leave()
+	m.Consumer.Leave()
 	m.receiver.close()
 	m.client.mu.Lock()
 	defer m.client.mu.Unlock()

@@ -162,19 +162,19 @@ func (m *Consumer) StartFetch(f kernel.Fetch) {
 		m.client.counters.Delivered(batch[:n], false)
 		return n
 	}
-	m.Member.(datagroup.Fetcher).StartFetch(&f)
+	m.Consumer.(datagroup.Fetcher).StartFetch(&f)
 }
 
 // StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
-func (m *Consumer) StopFetch() { m.Member.(datagroup.Fetcher).StopFetch() }
+func (m *Consumer) StopFetch() { m.Consumer.(datagroup.Fetcher).StopFetch() }
 
 // Held returns the number of records that the consumer has not settled.
-func (m *Consumer) Held() int { return m.Member.(datagroup.Fetcher).Held() }
+func (m *Consumer) Held() int { return m.Consumer.(datagroup.Fetcher).Held() }
 
 // Acknowledge applies acks and sets their Stale fields. wait blocks until they are
 // committed. After an error the consumer is unusable.
 func (m *Consumer) Acknowledge(acks []kernel.Ack) (wait func(context.Context) error, err error) {
-	settled, wait, err := m.Member.(datagroup.Fetcher).Acknowledge(acks)
+	settled, wait, err := m.Consumer.(datagroup.Fetcher).Acknowledge(acks)
 	m.client.counters.Settled.Add(uint64(settled))
 	return wait, err
 }

@@ -25,61 +25,61 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type MemberAction int32
+type ConsumerAction int32
 
 const (
-	MemberAction_MEMBER_ACTION_SYNC           MemberAction = 0 // only reply
-	MemberAction_MEMBER_ACTION_STOP           MemberAction = 1
-	MemberAction_MEMBER_ACTION_LEAVE          MemberAction = 2
-	MemberAction_MEMBER_ACTION_FORGET         MemberAction = 3 // abandon the member unless it has left, and free its number
-	MemberAction_MEMBER_ACTION_SHARE_PREFETCH MemberAction = 4
-	MemberAction_MEMBER_ACTION_PAUSED         MemberAction = 5 // no QoS 2 call follows until the leader resumes
+	ConsumerAction_CONSUMER_ACTION_SYNC           ConsumerAction = 0 // only reply
+	ConsumerAction_CONSUMER_ACTION_STOP           ConsumerAction = 1
+	ConsumerAction_CONSUMER_ACTION_LEAVE          ConsumerAction = 2
+	ConsumerAction_CONSUMER_ACTION_FORGET         ConsumerAction = 3 // abandon the consumer unless it has left, and free its number
+	ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH ConsumerAction = 4
+	ConsumerAction_CONSUMER_ACTION_PAUSED         ConsumerAction = 5 // no QoS 2 call follows until the leader resumes
 )
 
-// Enum value maps for MemberAction.
+// Enum value maps for ConsumerAction.
 var (
-	MemberAction_name = map[int32]string{
-		0: "MEMBER_ACTION_SYNC",
-		1: "MEMBER_ACTION_STOP",
-		2: "MEMBER_ACTION_LEAVE",
-		3: "MEMBER_ACTION_FORGET",
-		4: "MEMBER_ACTION_SHARE_PREFETCH",
-		5: "MEMBER_ACTION_PAUSED",
+	ConsumerAction_name = map[int32]string{
+		0: "CONSUMER_ACTION_SYNC",
+		1: "CONSUMER_ACTION_STOP",
+		2: "CONSUMER_ACTION_LEAVE",
+		3: "CONSUMER_ACTION_FORGET",
+		4: "CONSUMER_ACTION_SHARE_PREFETCH",
+		5: "CONSUMER_ACTION_PAUSED",
 	}
-	MemberAction_value = map[string]int32{
-		"MEMBER_ACTION_SYNC":           0,
-		"MEMBER_ACTION_STOP":           1,
-		"MEMBER_ACTION_LEAVE":          2,
-		"MEMBER_ACTION_FORGET":         3,
-		"MEMBER_ACTION_SHARE_PREFETCH": 4,
-		"MEMBER_ACTION_PAUSED":         5,
+	ConsumerAction_value = map[string]int32{
+		"CONSUMER_ACTION_SYNC":           0,
+		"CONSUMER_ACTION_STOP":           1,
+		"CONSUMER_ACTION_LEAVE":          2,
+		"CONSUMER_ACTION_FORGET":         3,
+		"CONSUMER_ACTION_SHARE_PREFETCH": 4,
+		"CONSUMER_ACTION_PAUSED":         5,
 	}
 )
 
-func (x MemberAction) Enum() *MemberAction {
-	p := new(MemberAction)
+func (x ConsumerAction) Enum() *ConsumerAction {
+	p := new(ConsumerAction)
 	*p = x
 	return p
 }
 
-func (x MemberAction) String() string {
+func (x ConsumerAction) String() string {
 	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
 }
 
-func (MemberAction) Descriptor() protoreflect.EnumDescriptor {
+func (ConsumerAction) Descriptor() protoreflect.EnumDescriptor {
 	return file_kernel_datagroup_datagrouppb_stream_proto_enumTypes[0].Descriptor()
 }
 
-func (MemberAction) Type() protoreflect.EnumType {
+func (ConsumerAction) Type() protoreflect.EnumType {
 	return &file_kernel_datagroup_datagrouppb_stream_proto_enumTypes[0]
 }
 
-func (x MemberAction) Number() protoreflect.EnumNumber {
+func (x ConsumerAction) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
-// Deprecated: Use MemberAction.Descriptor instead.
-func (MemberAction) EnumDescriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerAction.Descriptor instead.
+func (ConsumerAction) EnumDescriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{0}
 }
 
@@ -592,30 +592,30 @@ func (x *AppendRun) GetError() *kernelpb.Error {
 	return nil
 }
 
-type MemberRequests struct {
+type ConsumerRequests struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// client identifies the node's datagroup.Client. A new stream replaces its previous one.
-	Client        uint64           `protobuf:"fixed64,1,opt,name=client,proto3" json:"client,omitempty"`
-	Process       uint32           `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // the stream ends with this process
-	Requests      []*MemberRequest `protobuf:"bytes,3,rep,name=requests,proto3" json:"requests,omitempty"`
+	Client        uint64             `protobuf:"fixed64,1,opt,name=client,proto3" json:"client,omitempty"`
+	Process       uint32             `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // the stream ends with this process
+	Requests      []*ConsumerRequest `protobuf:"bytes,3,rep,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberRequests) Reset() {
-	*x = MemberRequests{}
+func (x *ConsumerRequests) Reset() {
+	*x = ConsumerRequests{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberRequests) String() string {
+func (x *ConsumerRequests) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberRequests) ProtoMessage() {}
+func (*ConsumerRequests) ProtoMessage() {}
 
-func (x *MemberRequests) ProtoReflect() protoreflect.Message {
+func (x *ConsumerRequests) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -627,69 +627,69 @@ func (x *MemberRequests) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberRequests.ProtoReflect.Descriptor instead.
-func (*MemberRequests) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerRequests.ProtoReflect.Descriptor instead.
+func (*ConsumerRequests) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *MemberRequests) GetClient() uint64 {
+func (x *ConsumerRequests) GetClient() uint64 {
 	if x != nil {
 		return x.Client
 	}
 	return 0
 }
 
-func (x *MemberRequests) GetProcess() uint32 {
+func (x *ConsumerRequests) GetProcess() uint32 {
 	if x != nil {
 		return x.Process
 	}
 	return 0
 }
 
-func (x *MemberRequests) GetRequests() []*MemberRequest {
+func (x *ConsumerRequests) GetRequests() []*ConsumerRequest {
 	if x != nil {
 		return x.Requests
 	}
 	return nil
 }
 
-// MemberRequest applies its acks, QoS 2 calls and credit, and then starts its call.
-type MemberRequest struct {
+// ConsumerRequest applies its acks, QoS 2 calls and credit, and then starts its call.
+type ConsumerRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Member   uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"` // chosen by the client; 0 for sync and paused
-	Acks     []*MemberAck           `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
+	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync and paused
+	Acks     []*ConsumerAck         `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
 	Qos2     []*QoS2Call            `protobuf:"bytes,3,rep,name=qos2,proto3" json:"qos2,omitempty"`
 	Credit   int64                  `protobuf:"zigzag64,4,opt,name=credit,proto3" json:"credit,omitempty"`
 	Prefetch uint32                 `protobuf:"varint,5,opt,name=prefetch,proto3" json:"prefetch,omitempty"`           // units of the shared prefetch, in answer to prefetch_wanted
 	CallId   uint64                 `protobuf:"varint,6,opt,name=call_id,json=callId,proto3" json:"call_id,omitempty"` // echoed by the reply; 0 if none is expected
 	// Types that are valid to be assigned to Call:
 	//
-	//	*MemberRequest_Join
-	//	*MemberRequest_Acquire
-	//	*MemberRequest_Commit
-	//	*MemberRequest_Reacquire
-	//	*MemberRequest_Read
-	//	*MemberRequest_Action
-	//	*MemberRequest_Recall
-	Call          isMemberRequest_Call `protobuf_oneof:"call"`
+	//	*ConsumerRequest_Join
+	//	*ConsumerRequest_Acquire
+	//	*ConsumerRequest_Commit
+	//	*ConsumerRequest_Reacquire
+	//	*ConsumerRequest_Read
+	//	*ConsumerRequest_Action
+	//	*ConsumerRequest_Recall
+	Call          isConsumerRequest_Call `protobuf_oneof:"call"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberRequest) Reset() {
-	*x = MemberRequest{}
+func (x *ConsumerRequest) Reset() {
+	*x = ConsumerRequest{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberRequest) String() string {
+func (x *ConsumerRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberRequest) ProtoMessage() {}
+func (*ConsumerRequest) ProtoMessage() {}
 
-func (x *MemberRequest) ProtoReflect() protoreflect.Message {
+func (x *ConsumerRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -701,171 +701,171 @@ func (x *MemberRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberRequest.ProtoReflect.Descriptor instead.
-func (*MemberRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerRequest.ProtoReflect.Descriptor instead.
+func (*ConsumerRequest) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *MemberRequest) GetMember() uint64 {
+func (x *ConsumerRequest) GetConsumer() uint64 {
 	if x != nil {
-		return x.Member
+		return x.Consumer
 	}
 	return 0
 }
 
-func (x *MemberRequest) GetAcks() []*MemberAck {
+func (x *ConsumerRequest) GetAcks() []*ConsumerAck {
 	if x != nil {
 		return x.Acks
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetQos2() []*QoS2Call {
+func (x *ConsumerRequest) GetQos2() []*QoS2Call {
 	if x != nil {
 		return x.Qos2
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetCredit() int64 {
+func (x *ConsumerRequest) GetCredit() int64 {
 	if x != nil {
 		return x.Credit
 	}
 	return 0
 }
 
-func (x *MemberRequest) GetPrefetch() uint32 {
+func (x *ConsumerRequest) GetPrefetch() uint32 {
 	if x != nil {
 		return x.Prefetch
 	}
 	return 0
 }
 
-func (x *MemberRequest) GetCallId() uint64 {
+func (x *ConsumerRequest) GetCallId() uint64 {
 	if x != nil {
 		return x.CallId
 	}
 	return 0
 }
 
-func (x *MemberRequest) GetCall() isMemberRequest_Call {
+func (x *ConsumerRequest) GetCall() isConsumerRequest_Call {
 	if x != nil {
 		return x.Call
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetJoin() *MemberJoin {
+func (x *ConsumerRequest) GetJoin() *ConsumerJoin {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Join); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Join); ok {
 			return x.Join
 		}
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetAcquire() uint32 {
+func (x *ConsumerRequest) GetAcquire() uint32 {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Acquire); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Acquire); ok {
 			return x.Acquire
 		}
 	}
 	return 0
 }
 
-func (x *MemberRequest) GetCommit() *MemberAcks {
+func (x *ConsumerRequest) GetCommit() *ConsumerAcks {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Commit); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Commit); ok {
 			return x.Commit
 		}
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetReacquire() *RecordIDs {
+func (x *ConsumerRequest) GetReacquire() *RecordIDs {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Reacquire); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Reacquire); ok {
 			return x.Reacquire
 		}
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetRead() *RecordIDs {
+func (x *ConsumerRequest) GetRead() *RecordIDs {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Read); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Read); ok {
 			return x.Read
 		}
 	}
 	return nil
 }
 
-func (x *MemberRequest) GetAction() MemberAction {
+func (x *ConsumerRequest) GetAction() ConsumerAction {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Action); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Action); ok {
 			return x.Action
 		}
 	}
-	return MemberAction_MEMBER_ACTION_SYNC
+	return ConsumerAction_CONSUMER_ACTION_SYNC
 }
 
-func (x *MemberRequest) GetRecall() *kernelpb.Empty {
+func (x *ConsumerRequest) GetRecall() *kernelpb.Empty {
 	if x != nil {
-		if x, ok := x.Call.(*MemberRequest_Recall); ok {
+		if x, ok := x.Call.(*ConsumerRequest_Recall); ok {
 			return x.Recall
 		}
 	}
 	return nil
 }
 
-type isMemberRequest_Call interface {
-	isMemberRequest_Call()
+type isConsumerRequest_Call interface {
+	isConsumerRequest_Call()
 }
 
-type MemberRequest_Join struct {
-	Join *MemberJoin `protobuf:"bytes,7,opt,name=join,proto3,oneof"`
+type ConsumerRequest_Join struct {
+	Join *ConsumerJoin `protobuf:"bytes,7,opt,name=join,proto3,oneof"`
 }
 
-type MemberRequest_Acquire struct {
+type ConsumerRequest_Acquire struct {
 	Acquire uint32 `protobuf:"varint,8,opt,name=acquire,proto3,oneof"`
 }
 
-type MemberRequest_Commit struct {
-	Commit *MemberAcks `protobuf:"bytes,9,opt,name=commit,proto3,oneof"`
+type ConsumerRequest_Commit struct {
+	Commit *ConsumerAcks `protobuf:"bytes,9,opt,name=commit,proto3,oneof"`
 }
 
-type MemberRequest_Reacquire struct {
+type ConsumerRequest_Reacquire struct {
 	Reacquire *RecordIDs `protobuf:"bytes,10,opt,name=reacquire,proto3,oneof"`
 }
 
-type MemberRequest_Read struct {
+type ConsumerRequest_Read struct {
 	Read *RecordIDs `protobuf:"bytes,11,opt,name=read,proto3,oneof"`
 }
 
-type MemberRequest_Action struct {
-	Action MemberAction `protobuf:"varint,12,opt,name=action,proto3,enum=trivium.datagroup.MemberAction,oneof"`
+type ConsumerRequest_Action struct {
+	Action ConsumerAction `protobuf:"varint,12,opt,name=action,proto3,enum=trivium.datagroup.ConsumerAction,oneof"`
 }
 
-type MemberRequest_Recall struct {
-	// recall takes all credit from the member. No delivery follows the reply until it gets more.
+type ConsumerRequest_Recall struct {
+	// recall takes all credit from the consumer. No delivery follows the reply until it gets more.
 	Recall *kernelpb.Empty `protobuf:"bytes,13,opt,name=recall,proto3,oneof"`
 }
 
-func (*MemberRequest_Join) isMemberRequest_Call() {}
+func (*ConsumerRequest_Join) isConsumerRequest_Call() {}
 
-func (*MemberRequest_Acquire) isMemberRequest_Call() {}
+func (*ConsumerRequest_Acquire) isConsumerRequest_Call() {}
 
-func (*MemberRequest_Commit) isMemberRequest_Call() {}
+func (*ConsumerRequest_Commit) isConsumerRequest_Call() {}
 
-func (*MemberRequest_Reacquire) isMemberRequest_Call() {}
+func (*ConsumerRequest_Reacquire) isConsumerRequest_Call() {}
 
-func (*MemberRequest_Read) isMemberRequest_Call() {}
+func (*ConsumerRequest_Read) isConsumerRequest_Call() {}
 
-func (*MemberRequest_Action) isMemberRequest_Call() {}
+func (*ConsumerRequest_Action) isConsumerRequest_Call() {}
 
-func (*MemberRequest_Recall) isMemberRequest_Call() {}
+func (*ConsumerRequest_Recall) isConsumerRequest_Call() {}
 
-type MemberAck struct {
+type ConsumerAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       uint32                 `protobuf:"varint,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	Partition     int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -875,20 +875,20 @@ type MemberAck struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberAck) Reset() {
-	*x = MemberAck{}
+func (x *ConsumerAck) Reset() {
+	*x = ConsumerAck{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberAck) String() string {
+func (x *ConsumerAck) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberAck) ProtoMessage() {}
+func (*ConsumerAck) ProtoMessage() {}
 
-func (x *MemberAck) ProtoReflect() protoreflect.Message {
+func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -900,60 +900,60 @@ func (x *MemberAck) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberAck.ProtoReflect.Descriptor instead.
-func (*MemberAck) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerAck.ProtoReflect.Descriptor instead.
+func (*ConsumerAck) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *MemberAck) GetOutcome() uint32 {
+func (x *ConsumerAck) GetOutcome() uint32 {
 	if x != nil {
 		return x.Outcome
 	}
 	return 0
 }
 
-func (x *MemberAck) GetPartition() int32 {
+func (x *ConsumerAck) GetPartition() int32 {
 	if x != nil {
 		return x.Partition
 	}
 	return 0
 }
 
-func (x *MemberAck) GetFirst() int64 {
+func (x *ConsumerAck) GetFirst() int64 {
 	if x != nil {
 		return x.First
 	}
 	return 0
 }
 
-func (x *MemberAck) GetLast() int64 {
+func (x *ConsumerAck) GetLast() int64 {
 	if x != nil {
 		return x.Last
 	}
 	return 0
 }
 
-type MemberAcks struct {
+type ConsumerAcks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Acks          []*MemberAck           `protobuf:"bytes,1,rep,name=acks,proto3" json:"acks,omitempty"`
+	Acks          []*ConsumerAck         `protobuf:"bytes,1,rep,name=acks,proto3" json:"acks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberAcks) Reset() {
-	*x = MemberAcks{}
+func (x *ConsumerAcks) Reset() {
+	*x = ConsumerAcks{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberAcks) String() string {
+func (x *ConsumerAcks) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberAcks) ProtoMessage() {}
+func (*ConsumerAcks) ProtoMessage() {}
 
-func (x *MemberAcks) ProtoReflect() protoreflect.Message {
+func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -965,12 +965,12 @@ func (x *MemberAcks) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberAcks.ProtoReflect.Descriptor instead.
-func (*MemberAcks) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerAcks.ProtoReflect.Descriptor instead.
+func (*ConsumerAcks) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *MemberAcks) GetAcks() []*MemberAck {
+func (x *ConsumerAcks) GetAcks() []*ConsumerAck {
 	if x != nil {
 		return x.Acks
 	}
@@ -1105,7 +1105,7 @@ func (x *RecordIDs) GetOffsets() []int64 {
 	return nil
 }
 
-type MemberJoin struct {
+type ConsumerJoin struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Topic          []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Group          []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
@@ -1124,25 +1124,25 @@ type MemberJoin struct {
 	Tag            []byte                 `protobuf:"bytes,16,opt,name=tag,proto3" json:"tag,omitempty"`
 	Channel        int64                  `protobuf:"varint,17,opt,name=channel,proto3" json:"channel,omitempty"`
 	Prefetch       int64                  `protobuf:"varint,18,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
-	Replay         *MemberReplay          `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
+	Replay         *ConsumerReplay        `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
-func (x *MemberJoin) Reset() {
-	*x = MemberJoin{}
+func (x *ConsumerJoin) Reset() {
+	*x = ConsumerJoin{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberJoin) String() string {
+func (x *ConsumerJoin) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberJoin) ProtoMessage() {}
+func (*ConsumerJoin) ProtoMessage() {}
 
-func (x *MemberJoin) ProtoReflect() protoreflect.Message {
+func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1154,138 +1154,138 @@ func (x *MemberJoin) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberJoin.ProtoReflect.Descriptor instead.
-func (*MemberJoin) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerJoin.ProtoReflect.Descriptor instead.
+func (*ConsumerJoin) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
 }
 
-func (x *MemberJoin) GetTopic() []byte {
+func (x *ConsumerJoin) GetTopic() []byte {
 	if x != nil {
 		return x.Topic
 	}
 	return nil
 }
 
-func (x *MemberJoin) GetGroup() []byte {
+func (x *ConsumerJoin) GetGroup() []byte {
 	if x != nil {
 		return x.Group
 	}
 	return nil
 }
 
-func (x *MemberJoin) GetRevision() uint64 {
+func (x *ConsumerJoin) GetRevision() uint64 {
 	if x != nil {
 		return x.Revision
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetConnection() uint64 {
+func (x *ConsumerJoin) GetConnection() uint64 {
 	if x != nil {
 		return x.Connection
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetEpoch() uint64 {
+func (x *ConsumerJoin) GetEpoch() uint64 {
 	if x != nil {
 		return x.Epoch
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetHeld() *RecordIDs {
+func (x *ConsumerJoin) GetHeld() *RecordIDs {
 	if x != nil {
 		return x.Held
 	}
 	return nil
 }
 
-func (x *MemberJoin) GetAutoSettle() bool {
+func (x *ConsumerJoin) GetAutoSettle() bool {
 	if x != nil {
 		return x.AutoSettle
 	}
 	return false
 }
 
-func (x *MemberJoin) GetExclusive() bool {
+func (x *ConsumerJoin) GetExclusive() bool {
 	if x != nil {
 		return x.Exclusive
 	}
 	return false
 }
 
-func (x *MemberJoin) GetSharedPrefetch() bool {
+func (x *ConsumerJoin) GetSharedPrefetch() bool {
 	if x != nil {
 		return x.SharedPrefetch
 	}
 	return false
 }
 
-func (x *MemberJoin) GetPull() bool {
+func (x *ConsumerJoin) GetPull() bool {
 	if x != nil {
 		return x.Pull
 	}
 	return false
 }
 
-func (x *MemberJoin) GetPriority() int64 {
+func (x *ConsumerJoin) GetPriority() int64 {
 	if x != nil {
 		return x.Priority
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetTimeout() int64 {
+func (x *ConsumerJoin) GetTimeout() int64 {
 	if x != nil {
 		return x.Timeout
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetWasActive() bool {
+func (x *ConsumerJoin) GetWasActive() bool {
 	if x != nil {
 		return x.WasActive
 	}
 	return false
 }
 
-func (x *MemberJoin) GetSession() []byte {
+func (x *ConsumerJoin) GetSession() []byte {
 	if x != nil {
 		return x.Session
 	}
 	return nil
 }
 
-func (x *MemberJoin) GetTag() []byte {
+func (x *ConsumerJoin) GetTag() []byte {
 	if x != nil {
 		return x.Tag
 	}
 	return nil
 }
 
-func (x *MemberJoin) GetChannel() int64 {
+func (x *ConsumerJoin) GetChannel() int64 {
 	if x != nil {
 		return x.Channel
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetPrefetch() int64 {
+func (x *ConsumerJoin) GetPrefetch() int64 {
 	if x != nil {
 		return x.Prefetch
 	}
 	return 0
 }
 
-func (x *MemberJoin) GetReplay() *MemberReplay {
+func (x *ConsumerJoin) GetReplay() *ConsumerReplay {
 	if x != nil {
 		return x.Replay
 	}
 	return nil
 }
 
-type MemberReplay struct {
+type ConsumerReplay struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          *kernelpb.Position     `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	Resume        []int64                `protobuf:"varint,2,rep,packed,name=resume,proto3" json:"resume,omitempty"`
@@ -1295,20 +1295,20 @@ type MemberReplay struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberReplay) Reset() {
-	*x = MemberReplay{}
+func (x *ConsumerReplay) Reset() {
+	*x = ConsumerReplay{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberReplay) String() string {
+func (x *ConsumerReplay) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberReplay) ProtoMessage() {}
+func (*ConsumerReplay) ProtoMessage() {}
 
-func (x *MemberReplay) ProtoReflect() protoreflect.Message {
+func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1320,60 +1320,60 @@ func (x *MemberReplay) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberReplay.ProtoReflect.Descriptor instead.
-func (*MemberReplay) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerReplay.ProtoReflect.Descriptor instead.
+func (*ConsumerReplay) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *MemberReplay) GetFrom() *kernelpb.Position {
+func (x *ConsumerReplay) GetFrom() *kernelpb.Position {
 	if x != nil {
 		return x.From
 	}
 	return nil
 }
 
-func (x *MemberReplay) GetResume() []int64 {
+func (x *ConsumerReplay) GetResume() []int64 {
 	if x != nil {
 		return x.Resume
 	}
 	return nil
 }
 
-func (x *MemberReplay) GetFilter() [][]byte {
+func (x *ConsumerReplay) GetFilter() [][]byte {
 	if x != nil {
 		return x.Filter
 	}
 	return nil
 }
 
-func (x *MemberReplay) GetUnfiltered() bool {
+func (x *ConsumerReplay) GetUnfiltered() bool {
 	if x != nil {
 		return x.Unfiltered
 	}
 	return false
 }
 
-type MemberEvents struct {
+type ConsumerEvents struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Events        []*MemberEvent         `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	Events        []*ConsumerEvent       `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberEvents) Reset() {
-	*x = MemberEvents{}
+func (x *ConsumerEvents) Reset() {
+	*x = ConsumerEvents{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberEvents) String() string {
+func (x *ConsumerEvents) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberEvents) ProtoMessage() {}
+func (*ConsumerEvents) ProtoMessage() {}
 
-func (x *MemberEvents) ProtoReflect() protoreflect.Message {
+func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1385,49 +1385,49 @@ func (x *MemberEvents) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberEvents.ProtoReflect.Descriptor instead.
-func (*MemberEvents) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerEvents.ProtoReflect.Descriptor instead.
+func (*ConsumerEvents) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
 }
 
-func (x *MemberEvents) GetEvents() []*MemberEvent {
+func (x *ConsumerEvents) GetEvents() []*ConsumerEvent {
 	if x != nil {
 		return x.Events
 	}
 	return nil
 }
 
-type MemberEvent struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Member uint64                 `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"`
+type ConsumerEvent struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Types that are valid to be assigned to Event:
 	//
-	//	*MemberEvent_Reply
-	//	*MemberEvent_Deliveries
-	//	*MemberEvent_Ended
-	//	*MemberEvent_Qos2
-	//	*MemberEvent_PrefetchWanted
-	//	*MemberEvent_PrefetchUnused
-	//	*MemberEvent_Paused
-	Event         isMemberEvent_Event `protobuf_oneof:"event"`
+	//	*ConsumerEvent_Reply
+	//	*ConsumerEvent_Deliveries
+	//	*ConsumerEvent_Ended
+	//	*ConsumerEvent_Qos2
+	//	*ConsumerEvent_PrefetchWanted
+	//	*ConsumerEvent_PrefetchUnused
+	//	*ConsumerEvent_Paused
+	Event         isConsumerEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberEvent) Reset() {
-	*x = MemberEvent{}
+func (x *ConsumerEvent) Reset() {
+	*x = ConsumerEvent{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberEvent) String() string {
+func (x *ConsumerEvent) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberEvent) ProtoMessage() {}
+func (*ConsumerEvent) ProtoMessage() {}
 
-func (x *MemberEvent) ProtoReflect() protoreflect.Message {
+func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1439,135 +1439,135 @@ func (x *MemberEvent) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberEvent.ProtoReflect.Descriptor instead.
-func (*MemberEvent) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerEvent.ProtoReflect.Descriptor instead.
+func (*ConsumerEvent) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
 }
 
-func (x *MemberEvent) GetMember() uint64 {
+func (x *ConsumerEvent) GetConsumer() uint64 {
 	if x != nil {
-		return x.Member
+		return x.Consumer
 	}
 	return 0
 }
 
-func (x *MemberEvent) GetEvent() isMemberEvent_Event {
+func (x *ConsumerEvent) GetEvent() isConsumerEvent_Event {
 	if x != nil {
 		return x.Event
 	}
 	return nil
 }
 
-func (x *MemberEvent) GetReply() *MemberReply {
+func (x *ConsumerEvent) GetReply() *ConsumerReply {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_Reply); ok {
+		if x, ok := x.Event.(*ConsumerEvent_Reply); ok {
 			return x.Reply
 		}
 	}
 	return nil
 }
 
-func (x *MemberEvent) GetDeliveries() *Deliveries {
+func (x *ConsumerEvent) GetDeliveries() *Deliveries {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_Deliveries); ok {
+		if x, ok := x.Event.(*ConsumerEvent_Deliveries); ok {
 			return x.Deliveries
 		}
 	}
 	return nil
 }
 
-func (x *MemberEvent) GetEnded() *kernelpb.Error {
+func (x *ConsumerEvent) GetEnded() *kernelpb.Error {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_Ended); ok {
+		if x, ok := x.Event.(*ConsumerEvent_Ended); ok {
 			return x.Ended
 		}
 	}
 	return nil
 }
 
-func (x *MemberEvent) GetQos2() *QoS2Outcome {
+func (x *ConsumerEvent) GetQos2() *QoS2Outcome {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_Qos2); ok {
+		if x, ok := x.Event.(*ConsumerEvent_Qos2); ok {
 			return x.Qos2
 		}
 	}
 	return nil
 }
 
-func (x *MemberEvent) GetPrefetchWanted() uint32 {
+func (x *ConsumerEvent) GetPrefetchWanted() uint32 {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_PrefetchWanted); ok {
+		if x, ok := x.Event.(*ConsumerEvent_PrefetchWanted); ok {
 			return x.PrefetchWanted
 		}
 	}
 	return 0
 }
 
-func (x *MemberEvent) GetPrefetchUnused() uint32 {
+func (x *ConsumerEvent) GetPrefetchUnused() uint32 {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_PrefetchUnused); ok {
+		if x, ok := x.Event.(*ConsumerEvent_PrefetchUnused); ok {
 			return x.PrefetchUnused
 		}
 	}
 	return 0
 }
 
-func (x *MemberEvent) GetPaused() bool {
+func (x *ConsumerEvent) GetPaused() bool {
 	if x != nil {
-		if x, ok := x.Event.(*MemberEvent_Paused); ok {
+		if x, ok := x.Event.(*ConsumerEvent_Paused); ok {
 			return x.Paused
 		}
 	}
 	return false
 }
 
-type isMemberEvent_Event interface {
-	isMemberEvent_Event()
+type isConsumerEvent_Event interface {
+	isConsumerEvent_Event()
 }
 
-type MemberEvent_Reply struct {
-	Reply *MemberReply `protobuf:"bytes,2,opt,name=reply,proto3,oneof"`
+type ConsumerEvent_Reply struct {
+	Reply *ConsumerReply `protobuf:"bytes,2,opt,name=reply,proto3,oneof"`
 }
 
-type MemberEvent_Deliveries struct {
+type ConsumerEvent_Deliveries struct {
 	Deliveries *Deliveries `protobuf:"bytes,3,opt,name=deliveries,proto3,oneof"`
 }
 
-type MemberEvent_Ended struct {
+type ConsumerEvent_Ended struct {
 	Ended *kernelpb.Error `protobuf:"bytes,4,opt,name=ended,proto3,oneof"`
 }
 
-type MemberEvent_Qos2 struct {
+type ConsumerEvent_Qos2 struct {
 	Qos2 *QoS2Outcome `protobuf:"bytes,5,opt,name=qos2,proto3,oneof"`
 }
 
-type MemberEvent_PrefetchWanted struct {
+type ConsumerEvent_PrefetchWanted struct {
 	PrefetchWanted uint32 `protobuf:"varint,6,opt,name=prefetch_wanted,json=prefetchWanted,proto3,oneof"`
 }
 
-type MemberEvent_PrefetchUnused struct {
+type ConsumerEvent_PrefetchUnused struct {
 	PrefetchUnused uint32 `protobuf:"varint,7,opt,name=prefetch_unused,json=prefetchUnused,proto3,oneof"`
 }
 
-type MemberEvent_Paused struct {
+type ConsumerEvent_Paused struct {
 	Paused bool `protobuf:"varint,8,opt,name=paused,proto3,oneof"` // a leadership transfer begins, or has failed
 }
 
-func (*MemberEvent_Reply) isMemberEvent_Event() {}
+func (*ConsumerEvent_Reply) isConsumerEvent_Event() {}
 
-func (*MemberEvent_Deliveries) isMemberEvent_Event() {}
+func (*ConsumerEvent_Deliveries) isConsumerEvent_Event() {}
 
-func (*MemberEvent_Ended) isMemberEvent_Event() {}
+func (*ConsumerEvent_Ended) isConsumerEvent_Event() {}
 
-func (*MemberEvent_Qos2) isMemberEvent_Event() {}
+func (*ConsumerEvent_Qos2) isConsumerEvent_Event() {}
 
-func (*MemberEvent_PrefetchWanted) isMemberEvent_Event() {}
+func (*ConsumerEvent_PrefetchWanted) isConsumerEvent_Event() {}
 
-func (*MemberEvent_PrefetchUnused) isMemberEvent_Event() {}
+func (*ConsumerEvent_PrefetchUnused) isConsumerEvent_Event() {}
 
-func (*MemberEvent_Paused) isMemberEvent_Event() {}
+func (*ConsumerEvent_Paused) isConsumerEvent_Event() {}
 
-type MemberReply struct {
+type ConsumerReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	CallId        uint64                 `protobuf:"varint,1,opt,name=call_id,json=callId,proto3" json:"call_id,omitempty"`
 	Error         *kernelpb.Error        `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
@@ -1580,20 +1580,20 @@ type MemberReply struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MemberReply) Reset() {
-	*x = MemberReply{}
+func (x *ConsumerReply) Reset() {
+	*x = ConsumerReply{}
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MemberReply) String() string {
+func (x *ConsumerReply) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MemberReply) ProtoMessage() {}
+func (*ConsumerReply) ProtoMessage() {}
 
-func (x *MemberReply) ProtoReflect() protoreflect.Message {
+func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1605,54 +1605,54 @@ func (x *MemberReply) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MemberReply.ProtoReflect.Descriptor instead.
-func (*MemberReply) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerReply.ProtoReflect.Descriptor instead.
+func (*ConsumerReply) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
 }
 
-func (x *MemberReply) GetCallId() uint64 {
+func (x *ConsumerReply) GetCallId() uint64 {
 	if x != nil {
 		return x.CallId
 	}
 	return 0
 }
 
-func (x *MemberReply) GetError() *kernelpb.Error {
+func (x *ConsumerReply) GetError() *kernelpb.Error {
 	if x != nil {
 		return x.Error
 	}
 	return nil
 }
 
-func (x *MemberReply) GetDeliveries() *Deliveries {
+func (x *ConsumerReply) GetDeliveries() *Deliveries {
 	if x != nil {
 		return x.Deliveries
 	}
 	return nil
 }
 
-func (x *MemberReply) GetReady() int64 {
+func (x *ConsumerReply) GetReady() int64 {
 	if x != nil {
 		return x.Ready
 	}
 	return 0
 }
 
-func (x *MemberReply) GetHeld() []bool {
+func (x *ConsumerReply) GetHeld() []bool {
 	if x != nil {
 		return x.Held
 	}
 	return nil
 }
 
-func (x *MemberReply) GetLost() *RecordIDs {
+func (x *ConsumerReply) GetLost() *RecordIDs {
 	if x != nil {
 		return x.Lost
 	}
 	return nil
 }
 
-func (x *MemberReply) GetReplayStart() []int64 {
+func (x *ConsumerReply) GetReplayStart() []int64 {
 	if x != nil {
 		return x.ReplayStart
 	}
@@ -1833,35 +1833,34 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x12R\x06offset\x12+\n" +
-	"\x05error\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\"\x80\x01\n" +
-	"\x0eMemberRequests\x12\x16\n" +
+	"\x05error\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\"\x84\x01\n" +
+	"\x10ConsumerRequests\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\x06R\x06client\x12\x18\n" +
-	"\aprocess\x18\x02 \x01(\rR\aprocess\x12<\n" +
-	"\brequests\x18\x03 \x03(\v2 .trivium.datagroup.MemberRequestR\brequests\"\xc7\x04\n" +
-	"\rMemberRequest\x12\x16\n" +
-	"\x06member\x18\x01 \x01(\x04R\x06member\x120\n" +
-	"\x04acks\x18\x02 \x03(\v2\x1c.trivium.datagroup.MemberAckR\x04acks\x12/\n" +
+	"\aprocess\x18\x02 \x01(\rR\aprocess\x12>\n" +
+	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\"\xd5\x04\n" +
+	"\x0fConsumerRequest\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x122\n" +
+	"\x04acks\x18\x02 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\x12/\n" +
 	"\x04qos2\x18\x03 \x03(\v2\x1b.trivium.datagroup.QoS2CallR\x04qos2\x12\x16\n" +
 	"\x06credit\x18\x04 \x01(\x12R\x06credit\x12\x1a\n" +
 	"\bprefetch\x18\x05 \x01(\rR\bprefetch\x12\x17\n" +
-	"\acall_id\x18\x06 \x01(\x04R\x06callId\x123\n" +
-	"\x04join\x18\a \x01(\v2\x1d.trivium.datagroup.MemberJoinH\x00R\x04join\x12\x1a\n" +
-	"\aacquire\x18\b \x01(\rH\x00R\aacquire\x127\n" +
-	"\x06commit\x18\t \x01(\v2\x1d.trivium.datagroup.MemberAcksH\x00R\x06commit\x12<\n" +
+	"\acall_id\x18\x06 \x01(\x04R\x06callId\x125\n" +
+	"\x04join\x18\a \x01(\v2\x1f.trivium.datagroup.ConsumerJoinH\x00R\x04join\x12\x1a\n" +
+	"\aacquire\x18\b \x01(\rH\x00R\aacquire\x129\n" +
+	"\x06commit\x18\t \x01(\v2\x1f.trivium.datagroup.ConsumerAcksH\x00R\x06commit\x12<\n" +
 	"\treacquire\x18\n" +
 	" \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\treacquire\x122\n" +
-	"\x04read\x18\v \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\x04read\x129\n" +
-	"\x06action\x18\f \x01(\x0e2\x1f.trivium.datagroup.MemberActionH\x00R\x06action\x12/\n" +
+	"\x04read\x18\v \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\x04read\x12;\n" +
+	"\x06action\x18\f \x01(\x0e2!.trivium.datagroup.ConsumerActionH\x00R\x06action\x12/\n" +
 	"\x06recall\x18\r \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x06recallB\x06\n" +
-	"\x04call\"m\n" +
-	"\tMemberAck\x12\x18\n" +
+	"\x04call\"o\n" +
+	"\vConsumerAck\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x03R\x05first\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x03R\x04last\">\n" +
-	"\n" +
-	"MemberAcks\x120\n" +
-	"\x04acks\x18\x01 \x03(\v2\x1c.trivium.datagroup.MemberAckR\x04acks\"\xe1\x01\n" +
+	"\x04last\x18\x04 \x01(\x03R\x04last\"B\n" +
+	"\fConsumerAcks\x122\n" +
+	"\x04acks\x18\x01 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\"\xe1\x01\n" +
 	"\bQoS2Call\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .trivium.datagroup.QoS2Call.KindR\x04kind\x12\x1b\n" +
 	"\tpacket_id\x18\x02 \x01(\rR\bpacketId\x12\x14\n" +
@@ -1879,9 +1878,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xa8\x04\n" +
-	"\n" +
-	"MemberJoin\x12\x14\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xac\x04\n" +
+	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x1e\n" +
@@ -1903,20 +1901,20 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\asession\x18\x0f \x01(\fR\asession\x12\x10\n" +
 	"\x03tag\x18\x10 \x01(\fR\x03tag\x12\x18\n" +
 	"\achannel\x18\x11 \x01(\x03R\achannel\x12\x1a\n" +
-	"\bprefetch\x18\x12 \x01(\x03R\bprefetch\x127\n" +
-	"\x06replay\x18\x0e \x01(\v2\x1f.trivium.datagroup.MemberReplayR\x06replay\"\x8c\x01\n" +
-	"\fMemberReplay\x12,\n" +
+	"\bprefetch\x18\x12 \x01(\x03R\bprefetch\x129\n" +
+	"\x06replay\x18\x0e \x01(\v2!.trivium.datagroup.ConsumerReplayR\x06replay\"\x8e\x01\n" +
+	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
 	"\x06resume\x18\x02 \x03(\x03R\x06resume\x12\x16\n" +
 	"\x06filter\x18\x03 \x03(\fR\x06filter\x12\x1e\n" +
 	"\n" +
 	"unfiltered\x18\x04 \x01(\bR\n" +
-	"unfiltered\"F\n" +
-	"\fMemberEvents\x126\n" +
-	"\x06events\x18\x01 \x03(\v2\x1e.trivium.datagroup.MemberEventR\x06events\"\xfc\x02\n" +
-	"\vMemberEvent\x12\x16\n" +
-	"\x06member\x18\x01 \x01(\x04R\x06member\x126\n" +
-	"\x05reply\x18\x02 \x01(\v2\x1e.trivium.datagroup.MemberReplyH\x00R\x05reply\x12?\n" +
+	"unfiltered\"J\n" +
+	"\x0eConsumerEvents\x128\n" +
+	"\x06events\x18\x01 \x03(\v2 .trivium.datagroup.ConsumerEventR\x06events\"\x84\x03\n" +
+	"\rConsumerEvent\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x128\n" +
+	"\x05reply\x18\x02 \x01(\v2 .trivium.datagroup.ConsumerReplyH\x00R\x05reply\x12?\n" +
 	"\n" +
 	"deliveries\x18\x03 \x01(\v2\x1d.trivium.datagroup.DeliveriesH\x00R\n" +
 	"deliveries\x12-\n" +
@@ -1925,8 +1923,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x0fprefetch_wanted\x18\x06 \x01(\rH\x00R\x0eprefetchWanted\x12)\n" +
 	"\x0fprefetch_unused\x18\a \x01(\rH\x00R\x0eprefetchUnused\x12\x18\n" +
 	"\x06paused\x18\b \x01(\bH\x00R\x06pausedB\a\n" +
-	"\x05event\"\x91\x02\n" +
-	"\vMemberReply\x12\x17\n" +
+	"\x05event\"\x93\x02\n" +
+	"\rConsumerReply\x12\x17\n" +
 	"\acall_id\x18\x01 \x01(\x04R\x06callId\x12+\n" +
 	"\x05error\x18\x02 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12=\n" +
 	"\n" +
@@ -1949,17 +1947,17 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\x0e2 .trivium.datagroup.QoS2Call.KindR\x04kind\x12\x1d\n" +
 	"\n" +
 	"packet_ids\x18\x02 \x03(\rR\tpacketIds\x12+\n" +
-	"\x05error\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\x05error*\xad\x01\n" +
-	"\fMemberAction\x12\x16\n" +
-	"\x12MEMBER_ACTION_SYNC\x10\x00\x12\x16\n" +
-	"\x12MEMBER_ACTION_STOP\x10\x01\x12\x17\n" +
-	"\x13MEMBER_ACTION_LEAVE\x10\x02\x12\x18\n" +
-	"\x14MEMBER_ACTION_FORGET\x10\x03\x12 \n" +
-	"\x1cMEMBER_ACTION_SHARE_PREFETCH\x10\x04\x12\x18\n" +
-	"\x14MEMBER_ACTION_PAUSED\x10\x052\xad\x01\n" +
+	"\x05error\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\x05error*\xbb\x01\n" +
+	"\x0eConsumerAction\x12\x18\n" +
+	"\x14CONSUMER_ACTION_SYNC\x10\x00\x12\x18\n" +
+	"\x14CONSUMER_ACTION_STOP\x10\x01\x12\x19\n" +
+	"\x15CONSUMER_ACTION_LEAVE\x10\x02\x12\x1a\n" +
+	"\x16CONSUMER_ACTION_FORGET\x10\x03\x12\"\n" +
+	"\x1eCONSUMER_ACTION_SHARE_PREFETCH\x10\x04\x12\x1a\n" +
+	"\x16CONSUMER_ACTION_PAUSED\x10\x052\xb1\x01\n" +
 	"\aStreams\x12O\n" +
-	"\x06Append\x12\x1e.trivium.datagroup.AppendBatch\x1a!.trivium.datagroup.AppendOutcomes(\x010\x01\x12Q\n" +
-	"\aConsume\x12!.trivium.datagroup.MemberRequests\x1a\x1f.trivium.datagroup.MemberEvents(\x010\x01B<Z:github.com/trivium-mq/trivium/kernel/datagroup/datagrouppbb\x06proto3"
+	"\x06Append\x12\x1e.trivium.datagroup.AppendBatch\x1a!.trivium.datagroup.AppendOutcomes(\x010\x01\x12U\n" +
+	"\aConsume\x12#.trivium.datagroup.ConsumerRequests\x1a!.trivium.datagroup.ConsumerEvents(\x010\x01B<Z:github.com/trivium-mq/trivium/kernel/datagroup/datagrouppbb\x06proto3"
 
 var (
 	file_kernel_datagroup_datagrouppb_stream_proto_rawDescOnce sync.Once
@@ -1976,7 +1974,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP() []byte {
 var file_kernel_datagroup_datagrouppb_stream_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
-	(MemberAction)(0),         // 0: trivium.datagroup.MemberAction
+	(ConsumerAction)(0),       // 0: trivium.datagroup.ConsumerAction
 	(QoS2Call_Kind)(0),        // 1: trivium.datagroup.QoS2Call.Kind
 	(*AppendBatch)(nil),       // 2: trivium.datagroup.AppendBatch
 	(*Append)(nil),            // 3: trivium.datagroup.Append
@@ -1985,17 +1983,17 @@ var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
 	(*AppendPut)(nil),         // 6: trivium.datagroup.AppendPut
 	(*AppendOutcomes)(nil),    // 7: trivium.datagroup.AppendOutcomes
 	(*AppendRun)(nil),         // 8: trivium.datagroup.AppendRun
-	(*MemberRequests)(nil),    // 9: trivium.datagroup.MemberRequests
-	(*MemberRequest)(nil),     // 10: trivium.datagroup.MemberRequest
-	(*MemberAck)(nil),         // 11: trivium.datagroup.MemberAck
-	(*MemberAcks)(nil),        // 12: trivium.datagroup.MemberAcks
+	(*ConsumerRequests)(nil),  // 9: trivium.datagroup.ConsumerRequests
+	(*ConsumerRequest)(nil),   // 10: trivium.datagroup.ConsumerRequest
+	(*ConsumerAck)(nil),       // 11: trivium.datagroup.ConsumerAck
+	(*ConsumerAcks)(nil),      // 12: trivium.datagroup.ConsumerAcks
 	(*QoS2Call)(nil),          // 13: trivium.datagroup.QoS2Call
 	(*RecordIDs)(nil),         // 14: trivium.datagroup.RecordIDs
-	(*MemberJoin)(nil),        // 15: trivium.datagroup.MemberJoin
-	(*MemberReplay)(nil),      // 16: trivium.datagroup.MemberReplay
-	(*MemberEvents)(nil),      // 17: trivium.datagroup.MemberEvents
-	(*MemberEvent)(nil),       // 18: trivium.datagroup.MemberEvent
-	(*MemberReply)(nil),       // 19: trivium.datagroup.MemberReply
+	(*ConsumerJoin)(nil),      // 15: trivium.datagroup.ConsumerJoin
+	(*ConsumerReplay)(nil),    // 16: trivium.datagroup.ConsumerReplay
+	(*ConsumerEvents)(nil),    // 17: trivium.datagroup.ConsumerEvents
+	(*ConsumerEvent)(nil),     // 18: trivium.datagroup.ConsumerEvent
+	(*ConsumerReply)(nil),     // 19: trivium.datagroup.ConsumerReply
 	(*Deliveries)(nil),        // 20: trivium.datagroup.Deliveries
 	(*QoS2Outcome)(nil),       // 21: trivium.datagroup.QoS2Outcome
 	(*kernelpb.Error)(nil),    // 22: trivium.kernel.Error
@@ -2009,34 +2007,34 @@ var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
 	6,  // 3: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
 	8,  // 4: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
 	22, // 5: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
-	10, // 6: trivium.datagroup.MemberRequests.requests:type_name -> trivium.datagroup.MemberRequest
-	11, // 7: trivium.datagroup.MemberRequest.acks:type_name -> trivium.datagroup.MemberAck
-	13, // 8: trivium.datagroup.MemberRequest.qos2:type_name -> trivium.datagroup.QoS2Call
-	15, // 9: trivium.datagroup.MemberRequest.join:type_name -> trivium.datagroup.MemberJoin
-	12, // 10: trivium.datagroup.MemberRequest.commit:type_name -> trivium.datagroup.MemberAcks
-	14, // 11: trivium.datagroup.MemberRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
-	14, // 12: trivium.datagroup.MemberRequest.read:type_name -> trivium.datagroup.RecordIDs
-	0,  // 13: trivium.datagroup.MemberRequest.action:type_name -> trivium.datagroup.MemberAction
-	23, // 14: trivium.datagroup.MemberRequest.recall:type_name -> trivium.kernel.Empty
-	11, // 15: trivium.datagroup.MemberAcks.acks:type_name -> trivium.datagroup.MemberAck
+	10, // 6: trivium.datagroup.ConsumerRequests.requests:type_name -> trivium.datagroup.ConsumerRequest
+	11, // 7: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
+	13, // 8: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
+	15, // 9: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
+	12, // 10: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
+	14, // 11: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
+	14, // 12: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
+	0,  // 13: trivium.datagroup.ConsumerRequest.action:type_name -> trivium.datagroup.ConsumerAction
+	23, // 14: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
+	11, // 15: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
 	1,  // 16: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	14, // 17: trivium.datagroup.MemberJoin.held:type_name -> trivium.datagroup.RecordIDs
-	16, // 18: trivium.datagroup.MemberJoin.replay:type_name -> trivium.datagroup.MemberReplay
-	24, // 19: trivium.datagroup.MemberReplay.from:type_name -> trivium.kernel.Position
-	18, // 20: trivium.datagroup.MemberEvents.events:type_name -> trivium.datagroup.MemberEvent
-	19, // 21: trivium.datagroup.MemberEvent.reply:type_name -> trivium.datagroup.MemberReply
-	20, // 22: trivium.datagroup.MemberEvent.deliveries:type_name -> trivium.datagroup.Deliveries
-	22, // 23: trivium.datagroup.MemberEvent.ended:type_name -> trivium.kernel.Error
-	21, // 24: trivium.datagroup.MemberEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
-	22, // 25: trivium.datagroup.MemberReply.error:type_name -> trivium.kernel.Error
-	20, // 26: trivium.datagroup.MemberReply.deliveries:type_name -> trivium.datagroup.Deliveries
-	14, // 27: trivium.datagroup.MemberReply.lost:type_name -> trivium.datagroup.RecordIDs
+	14, // 17: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
+	16, // 18: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
+	24, // 19: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
+	18, // 20: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
+	19, // 21: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
+	20, // 22: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
+	22, // 23: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
+	21, // 24: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
+	22, // 25: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
+	20, // 26: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
+	14, // 27: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
 	1,  // 28: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
 	22, // 29: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
 	2,  // 30: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
-	9,  // 31: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.MemberRequests
+	9,  // 31: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
 	7,  // 32: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
-	17, // 33: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.MemberEvents
+	17, // 33: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
 	32, // [32:34] is the sub-list for method output_type
 	30, // [30:32] is the sub-list for method input_type
 	30, // [30:30] is the sub-list for extension type_name
@@ -2051,22 +2049,22 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 	}
 	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4].OneofWrappers = []any{}
 	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8].OneofWrappers = []any{
-		(*MemberRequest_Join)(nil),
-		(*MemberRequest_Acquire)(nil),
-		(*MemberRequest_Commit)(nil),
-		(*MemberRequest_Reacquire)(nil),
-		(*MemberRequest_Read)(nil),
-		(*MemberRequest_Action)(nil),
-		(*MemberRequest_Recall)(nil),
+		(*ConsumerRequest_Join)(nil),
+		(*ConsumerRequest_Acquire)(nil),
+		(*ConsumerRequest_Commit)(nil),
+		(*ConsumerRequest_Reacquire)(nil),
+		(*ConsumerRequest_Read)(nil),
+		(*ConsumerRequest_Action)(nil),
+		(*ConsumerRequest_Recall)(nil),
 	}
 	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16].OneofWrappers = []any{
-		(*MemberEvent_Reply)(nil),
-		(*MemberEvent_Deliveries)(nil),
-		(*MemberEvent_Ended)(nil),
-		(*MemberEvent_Qos2)(nil),
-		(*MemberEvent_PrefetchWanted)(nil),
-		(*MemberEvent_PrefetchUnused)(nil),
-		(*MemberEvent_Paused)(nil),
+		(*ConsumerEvent_Reply)(nil),
+		(*ConsumerEvent_Deliveries)(nil),
+		(*ConsumerEvent_Ended)(nil),
+		(*ConsumerEvent_Qos2)(nil),
+		(*ConsumerEvent_PrefetchWanted)(nil),
+		(*ConsumerEvent_PrefetchUnused)(nil),
+		(*ConsumerEvent_Paused)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

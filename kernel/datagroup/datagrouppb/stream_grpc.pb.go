@@ -37,7 +37,7 @@ type StreamsClient interface {
 	// were not applied; after any other end their outcome is unknown.
 	Append(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendBatch, AppendOutcomes], error)
 	// Consume carries all of a node's consumers. They leave their share groups when it ends.
-	Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[MemberRequests, MemberEvents], error)
+	Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumerRequests, ConsumerEvents], error)
 }
 
 type streamsClient struct {
@@ -61,18 +61,18 @@ func (c *streamsClient) Append(ctx context.Context, opts ...grpc.CallOption) (gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Streams_AppendClient = grpc.BidiStreamingClient[AppendBatch, AppendOutcomes]
 
-func (c *streamsClient) Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[MemberRequests, MemberEvents], error) {
+func (c *streamsClient) Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumerRequests, ConsumerEvents], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Streams_ServiceDesc.Streams[1], Streams_Consume_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[MemberRequests, MemberEvents]{ClientStream: stream}
+	x := &grpc.GenericClientStream[ConsumerRequests, ConsumerEvents]{ClientStream: stream}
 	return x, nil
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Streams_ConsumeClient = grpc.BidiStreamingClient[MemberRequests, MemberEvents]
+type Streams_ConsumeClient = grpc.BidiStreamingClient[ConsumerRequests, ConsumerEvents]
 
 // StreamsServer is the server API for Streams service.
 // All implementations should embed UnimplementedStreamsServer
@@ -85,7 +85,7 @@ type StreamsServer interface {
 	// were not applied; after any other end their outcome is unknown.
 	Append(grpc.BidiStreamingServer[AppendBatch, AppendOutcomes]) error
 	// Consume carries all of a node's consumers. They leave their share groups when it ends.
-	Consume(grpc.BidiStreamingServer[MemberRequests, MemberEvents]) error
+	Consume(grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]) error
 }
 
 // UnimplementedStreamsServer should be embedded to have
@@ -98,7 +98,7 @@ type UnimplementedStreamsServer struct{}
 func (UnimplementedStreamsServer) Append(grpc.BidiStreamingServer[AppendBatch, AppendOutcomes]) error {
 	return status.Error(codes.Unimplemented, "method Append not implemented")
 }
-func (UnimplementedStreamsServer) Consume(grpc.BidiStreamingServer[MemberRequests, MemberEvents]) error {
+func (UnimplementedStreamsServer) Consume(grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]) error {
 	return status.Error(codes.Unimplemented, "method Consume not implemented")
 }
 func (UnimplementedStreamsServer) testEmbeddedByValue() {}
@@ -129,11 +129,11 @@ func _Streams_Append_Handler(srv interface{}, stream grpc.ServerStream) error {
 type Streams_AppendServer = grpc.BidiStreamingServer[AppendBatch, AppendOutcomes]
 
 func _Streams_Consume_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(StreamsServer).Consume(&grpc.GenericServerStream[MemberRequests, MemberEvents]{ServerStream: stream})
+	return srv.(StreamsServer).Consume(&grpc.GenericServerStream[ConsumerRequests, ConsumerEvents]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Streams_ConsumeServer = grpc.BidiStreamingServer[MemberRequests, MemberEvents]
+type Streams_ConsumeServer = grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]
 
 // Streams_ServiceDesc is the grpc.ServiceDesc for Streams service.
 // It's only intended for direct use with grpc.RegisterService,

@@ -398,7 +398,7 @@ func (in *inbox) wantEnded(t testing.TB, code kernel.Code) {
 	wantCode(t, reason, code)
 }
 
-func (q queue) tryJoin(req datagroup.JoinRequest) (datagroup.Member, *inbox, error) {
+func (q queue) tryJoin(req datagroup.JoinRequest) (datagroup.Consumer, *inbox, error) {
 	req.Topic, req.Group, req.Revision = q.topic.ID, q.name, q.f.revision()
 	in := &inbox{}
 	m, err := q.f.leader.Join(soon(q.f.t), &req, in)
@@ -406,7 +406,7 @@ func (q queue) tryJoin(req datagroup.JoinRequest) (datagroup.Member, *inbox, err
 }
 
 // consume joins with ample credit.
-func (q queue) consume(opt kernel.ConsumerOptions) (datagroup.Member, *inbox) {
+func (q queue) consume(opt kernel.ConsumerOptions) (datagroup.Consumer, *inbox) {
 	q.f.t.Helper()
 	m, in, err := q.tryJoin(datagroup.JoinRequest{Options: opt})
 	must(q.f.t, err)

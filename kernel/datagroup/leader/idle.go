@@ -25,7 +25,7 @@ const (
 	// Unused means that an auto-delete queue lost its last consumer, or x-expires elapsed. It is
 	// final.
 	Unused
-	// Unsubscribed means that an undeclared automatic share group has no members and no holders.
+	// Unsubscribed means that an undeclared automatic share group has no consumers and no holders.
 	// It must be kept if it has been declared or has a holder again.
 	Unsubscribed
 	// Provisional means that the ExpiresAt of the share group's topic has passed. The topic must be
@@ -55,7 +55,7 @@ type idleState struct {
 	marks    store.Mark
 	closing  chan struct{} // set while a deletion is being decided or done; closed afterwards
 	joining  int           // joins in progress
-	joined   bool          // it has had a member or lost a holder in this term
+	joined   bool          // it has had a consumer or lost a holder in this term
 	consumed bool          // it has had a consumer in this term
 	held     bool          // it had holders at the last check
 	expires  time.Duration // x-expires at the last check
@@ -111,7 +111,7 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	if limits.Expires != g.expires || g.held && !held {
 		g.lastUse = l.host.cfg.Now()
 	}
-	if g.expires, g.held = limits.Expires, held; g.consumers+g.joining > 0 {
+	if g.expires, g.held = limits.Expires, held; g.active+g.joining > 0 {
 		return at, 0
 	}
 	consider := func(t time.Time, reason Reason) {
@@ -122,9 +122,9 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	switch q := metacache.Declaration(topic, spec); {
 	case q != nil && q.AutoDelete && (g.consumed || g.marks&markConsumed != 0):
 		consider(g.rejoinBy, Unused)
-	case q == nil && spec.Auto && !held && len(g.members) == 0 && g.joined:
+	case q == nil && spec.Auto && !held && len(g.consumers) == 0 && g.joined:
 		consider(g.rejoinBy, Unsubscribed)
-	case q == nil && spec.Auto && !held && len(g.members) == 0:
+	case q == nil && spec.Auto && !held && len(g.consumers) == 0:
 		consider(later(g.rejoinBy, g.joinBy), Unsubscribed)
 	}
 	if g.expires > 0 && !held {

@@ -79,18 +79,18 @@ func TestAutoDelete(t *testing.T) {
 	for _, tc := range []struct {
 		name           string
 		alone          bool
-		use            func(queue, datagroup.Member)
+		use            func(queue, datagroup.Consumer)
 		now, afterWait bool // the queue exists
 	}{
-		{name: "stop", use: func(_ queue, m datagroup.Member) { m.Stop() }},
-		{name: "leave", use: func(_ queue, m datagroup.Member) { m.Leave() }},
-		{name: "lost node", now: true, use: func(_ queue, m datagroup.Member) { m.(datagroup.Abandoner).Abandon() }},
-		{name: "failover", now: true, use: func(q queue, _ datagroup.Member) { q.f.failOver(q.f.revision()) }},
-		{name: "failover and rejoin", now: true, afterWait: true, use: func(q queue, _ datagroup.Member) {
+		{name: "stop", use: func(_ queue, m datagroup.Consumer) { m.Stop() }},
+		{name: "leave", use: func(_ queue, m datagroup.Consumer) { m.Leave() }},
+		{name: "lost node", now: true, use: func(_ queue, m datagroup.Consumer) { m.(datagroup.Abandoner).Abandon() }},
+		{name: "failover", now: true, use: func(q queue, _ datagroup.Consumer) { q.f.failOver(q.f.revision()) }},
+		{name: "failover and rejoin", now: true, afterWait: true, use: func(q queue, _ datagroup.Consumer) {
 			q.f.failOver(q.f.revision())
 			q.consume(kernel.ConsumerOptions{})
 		}},
-		{name: "restart of the only node", alone: true, now: true, afterWait: true, use: func(q queue, _ datagroup.Member) { q.f.failOver(q.f.revision()) }},
+		{name: "restart of the only node", alone: true, now: true, afterWait: true, use: func(q queue, _ datagroup.Consumer) { q.f.failOver(q.f.revision()) }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := newFixture(t)
@@ -121,7 +121,7 @@ func TestAutomaticGroups(t *testing.T) {
 
 	m, _ := left.consume(kernel.ConsumerOptions{})
 	m.Leave()
-	left.wantExists(false, "after its member left")
+	left.wantExists(false, "after its consumer left")
 	unjoined.pass(time.Minute)
 	unjoined.wantExists(true, "while its creator may join")
 	unjoined.pass(time.Hour)

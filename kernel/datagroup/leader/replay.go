@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// Streams, and replay of ordinary queues. A replaying consumer is not a member of the
+// Streams, and replay of ordinary queues. A replaying consumer does not join the
 // share group: it has a goroutine with a cursor on each partition and writes nothing to
 // the log. It needs no leader lease, because committed records never change.
 
@@ -59,7 +59,7 @@ type replayPartition struct {
 }
 
 // startReplay starts a reader for a consumer.
-func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Member, error) {
+func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
 	if name := metacache.QueueName(g.addr); l.location.Process != 0 || req.Options.Pull || to == nil {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
 			"queue '%s' in vhost '%s' cannot be replayed: that needs a push consumer on a durable, non-exclusive queue", name, g.addr.Tenant)
@@ -119,7 +119,7 @@ func (r *replayReader) open() error {
 	return nil
 }
 
-// Credit implements datagroup.Member.
+// Credit implements datagroup.Consumer.
 func (r *replayReader) Credit(n int) {
 	r.credit.Add(int64(n))
 	if n > 0 {
@@ -135,7 +135,7 @@ func (r *replayReader) Wake() {
 	}
 }
 
-// SetSharedPrefetch implements datagroup.Member.
+// SetSharedPrefetch implements datagroup.Consumer.
 func (r *replayReader) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
 	r.busy.Lock()
 	defer r.busy.Unlock()
@@ -145,14 +145,14 @@ func (r *replayReader) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func(
 	}
 }
 
-// Settle implements datagroup.Member. It only counts.
+// Settle implements datagroup.Consumer. It only counts.
 func (r *replayReader) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	if r.stream {
 		r.g.stream.settled.Add(uint64(max(last-first+1, 0)))
 	}
 }
 
-// Commit implements datagroup.Member.
+// Commit implements datagroup.Consumer.
 func (r *replayReader) Commit(_ context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		r.Settle(a.Outcome, a.Partition, a.First, a.Last)
@@ -160,12 +160,12 @@ func (r *replayReader) Commit(_ context.Context, acks []kernel.Ack) error {
 	return nil
 }
 
-// Acquire implements datagroup.Member.
+// Acquire implements datagroup.Consumer.
 func (r *replayReader) Acquire(int, func([]kernel.Delivery, int64)) error {
 	return kernel.Errorf(kernel.CodeInvalid, "", "", "a replaying consumer cannot pull")
 }
 
-// ReplayStart implements datagroup.Member.
+// ReplayStart implements datagroup.Consumer.
 func (r *replayReader) ReplayStart() []int64 { return r.start }
 
 // Sessions do not replay, so a reader holds no records for them.
@@ -193,10 +193,10 @@ func (r *replayReader) progress() []store.Progress {
 	return list
 }
 
-// Leave implements datagroup.Member.
+// Leave implements datagroup.Consumer.
 func (r *replayReader) Leave() { r.Stop() }
 
-// Stop implements datagroup.Member.
+// Stop implements datagroup.Consumer.
 func (r *replayReader) Stop() {
 	r.stopped.Do(func() { close(r.stop) })
 	<-r.done

@@ -141,7 +141,7 @@ func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*k
 	if err != nil {
 		return nil, err
 	}
-	consumers := g.consumers + g.joining
+	consumers := g.active + g.joining
 	defer l.beginClosing(g)() // no consumer joins between the check and the rewind
 	switch {
 	case req.IfUnused && consumers > 0:

@@ -29,10 +29,10 @@ type shareGroup struct {
 	}
 
 	// Leader.mu guards the rest.
-	members   map[*member]struct{}
-	sessions  map[string]map[*member]struct{} // members by ConsumerOptions.Session
+	consumers map[*consumer]struct{}
+	sessions  map[string]map[*consumer]struct{} // consumers by ConsumerOptions.Session
 	readers   map[*replayReader]struct{}
-	consumers int // members that neither pull nor have stopped
+	active    int // consumers that neither pull nor have stopped
 	idleState
 }
 
@@ -213,19 +213,19 @@ type ConsumerInfo struct {
 // Consumers lists the consumers of a share group in no particular order. It waits for the store's
 // shard once for each.
 func (l *Leader) Consumers(id store.ShareGroupID) (list []ConsumerInfo) {
-	var members []*member
+	var consumers []*consumer
 	var readers []*replayReader
 	l.mu.Lock()
 	if g := l.groups[id]; g != nil {
-		for m := range g.members {
-			members = append(members, m)
+		for m := range g.consumers {
+			consumers = append(consumers, m)
 		}
 		for r := range g.readers {
 			readers = append(readers, r)
 		}
 	}
 	l.mu.Unlock()
-	for _, m := range members {
+	for _, m := range consumers {
 		o := &m.req.Options
 		info := ConsumerInfo{
 			Connection: m.req.Connection, Channel: o.Channel, Tag: o.Tag, Pull: o.Pull,
@@ -254,7 +254,7 @@ func (l *Leader) awaitAcks(ctx context.Context) {
 	var ids []store.ShareGroupID
 	l.mu.Lock()
 	for id, g := range l.groups {
-		if len(g.members) > 0 {
+		if len(g.consumers) > 0 {
 			ids = append(ids, id)
 		}
 	}

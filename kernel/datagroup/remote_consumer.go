@@ -13,31 +13,31 @@ import (
 // allUnits makes repay free every unit.
 const allUnits = 1 << 30
 
-// errReplayDeferred makes a replaying member join again at its position, because it has no way to
+// errReplayDeferred makes a replaying consumer join again at its position, because it has no way to
 // return records.
 var errReplayDeferred = kernel.Errorf(kernel.CodeUnavailable, "", "", "the consumer deferred a delivery")
 
-// remoteMember implements Member on a member stream.
+// remoteConsumer implements Consumer on a consumer stream.
 //
 // Deliveries that were under way when the consumer withdrew its credit, and those that it does
 // not admit, are returned to the leader rather than buffered. The leader gets credit again only
 // after all of them, which keeps the order.
 //
-// An ordered member takes the deliveries that were under way, and they are deducted from later
-// credit. If it returned them, the session's other members would overtake it.
-type remoteMember struct {
+// An ordered consumer takes the deliveries that were under way, and they are deducted from later
+// credit. If it returned them, the session's other consumers would overtake it.
+type remoteConsumer struct {
 	qos2Methods
-	stream      *memberStream
+	stream      *consumerStream
 	id          uint64
 	to          kernel.Receiver
 	auto        bool
 	ordered     bool
 	replayStart []int64
 
-	// Stop, Leave and Abandon, which member never calls concurrently, use these.
+	// Stop, Leave and Abandon, which consumer never calls concurrently, use these.
 	stopped, left bool
 
-	// borrowing serializes the member's use of pool.
+	// borrowing serializes the consumer's use of pool.
 	borrowing sync.Mutex
 
 	// stream.mu guards these.
@@ -50,8 +50,8 @@ type remoteMember struct {
 	lent      int                    // units that the leader has
 }
 
-// Credit implements Member.
-func (m *remoteMember) Credit(n int) {
+// Credit implements Consumer.
+func (m *remoteConsumer) Credit(n int) {
 	s := m.stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,15 +62,15 @@ func (m *remoteMember) Credit(n int) {
 	}
 }
 
-// Settle implements Member.
-func (m *remoteMember) Settle(o kernel.Outcome, partition int32, first, last int64) {
+// Settle implements Consumer.
+func (m *remoteConsumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	m.stream.mu.Lock()
 	defer m.stream.mu.Unlock()
 	m.settle(o, partition, first, last)
 }
 
 // settle is Settle with stream.mu held.
-func (m *remoteMember) settle(o kernel.Outcome, partition int32, first, last int64) {
+func (m *remoteConsumer) settle(o kernel.Outcome, partition int32, first, last int64) {
 	if first > last {
 		return
 	}
@@ -82,17 +82,17 @@ func (m *remoteMember) settle(o kernel.Outcome, partition int32, first, last int
 			return
 		}
 	}
-	r.Acks = append(r.Acks, &datagrouppb.MemberAck{Outcome: uint32(o), Partition: partition, First: first, Last: last})
+	r.Acks = append(r.Acks, &datagrouppb.ConsumerAck{Outcome: uint32(o), Partition: partition, First: first, Last: last})
 }
 
-// settleAll settles each record of batch, unless the member replays. The caller holds stream.mu.
-func (m *remoteMember) settleAll(o kernel.Outcome, batch []kernel.Delivery) {
+// settleAll settles each record of batch, unless the consumer replays. The caller holds stream.mu.
+func (m *remoteConsumer) settleAll(o kernel.Outcome, batch []kernel.Delivery) {
 	for i := 0; i < len(batch) && m.replayStart == nil; i++ {
 		m.settle(o, batch[i].Partition, batch[i].Offset, batch[i].Offset)
 	}
 }
 
-func (m *remoteMember) admits(batch []kernel.Delivery) bool {
+func (m *remoteConsumer) admits(batch []kernel.Delivery) bool {
 	bytes := 0
 	for i := range batch {
 		bytes += batch[i].Record.Size
@@ -102,7 +102,7 @@ func (m *remoteMember) admits(batch []kernel.Delivery) bool {
 }
 
 // deliver passes on as much of batch as the consumer takes and returns the rest.
-func (m *remoteMember) deliver(batch []kernel.Delivery) {
+func (m *remoteConsumer) deliver(batch []kernel.Delivery) {
 	s := m.stream
 	s.mu.Lock()
 	n := min(len(batch), max(m.credit, 0))
@@ -128,7 +128,7 @@ func (m *remoteMember) deliver(batch []kernel.Delivery) {
 	first := len(rest) > 0 && !m.returning && !m.closed
 	if first && m.replayStart == nil {
 		m.returning = true
-		s.start(&datagrouppb.MemberRequest{Member: m.id, Call: &datagrouppb.MemberRequest_Recall{Recall: &kernelpb.Empty{}}}, m.recalled)
+		s.start(&datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Recall{Recall: &kernelpb.Empty{}}}, m.recalled)
 	}
 	m.settleAll(kernel.Cancel, rest)
 	s.mu.Unlock()
@@ -143,7 +143,7 @@ func (m *remoteMember) deliver(batch []kernel.Delivery) {
 }
 
 // recalled gives the leader credit again once no returned delivery can follow.
-func (m *remoteMember) recalled(*datagrouppb.MemberReply) {
+func (m *remoteConsumer) recalled(*datagrouppb.ConsumerReply) {
 	s := m.stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +152,7 @@ func (m *remoteMember) recalled(*datagrouppb.MemberReply) {
 	}
 }
 
-func (m *remoteMember) end(reason error) {
+func (m *remoteConsumer) end(reason error) {
 	if reportsEnd(m.close(), reason) && m.to != nil {
 		m.to.Ended(reason)
 	}
@@ -160,7 +160,7 @@ func (m *remoteMember) end(reason error) {
 
 // close ends the calls of the Receiver, except for one in progress, and reports whether this was
 // the first call.
-func (m *remoteMember) close() bool {
+func (m *remoteConsumer) close() bool {
 	m.borrowing.Lock()
 	defer m.borrowing.Unlock()
 	m.stream.mu.Lock()
@@ -174,10 +174,10 @@ func (m *remoteMember) close() bool {
 }
 
 // Wake implements kernel.PrefetchWaiter.
-func (m *remoteMember) Wake() { go m.borrow() }
+func (m *remoteConsumer) Wake() { go m.borrow() }
 
 // borrow lends the leader the units of the shared prefetch that it waits for, if any are free.
-func (m *remoteMember) borrow() {
+func (m *remoteConsumer) borrow() {
 	m.borrowing.Lock()
 	defer m.borrowing.Unlock()
 	s := m.stream
@@ -198,7 +198,7 @@ func (m *remoteMember) borrow() {
 }
 
 // repay frees up to n units that were lent to the leader and did not become deliveries.
-func (m *remoteMember) repay(n int) {
+func (m *remoteConsumer) repay(n int) {
 	if n == 0 {
 		return
 	}
@@ -212,15 +212,15 @@ func (m *remoteMember) repay(n int) {
 }
 
 // do runs an action and waits until it is done or the stream has ended.
-func (m *remoteMember) do(a datagrouppb.MemberAction) {
+func (m *remoteConsumer) do(a datagrouppb.ConsumerAction) {
 	_ = m.stream.call(context.Background(), action(m.id, a), nil) // the end of the stream has the same effect
 }
 
-// SetSharedPrefetch implements Member.
-func (m *remoteMember) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+// SetSharedPrefetch implements Consumer.
+func (m *remoteConsumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
 	// The reply separates the deliveries that held counts from those that use lent units. If there
 	// is none, the caller counts them.
-	_ = m.stream.call(context.Background(), action(m.id, datagrouppb.MemberAction_MEMBER_ACTION_SHARE_PREFETCH), func(*datagrouppb.MemberReply) error {
+	_ = m.stream.call(context.Background(), action(m.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH), func(*datagrouppb.ConsumerReply) error {
 		pool.Add(held())
 		m.stream.mu.Lock()
 		defer m.stream.mu.Unlock()
@@ -229,20 +229,20 @@ func (m *remoteMember) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func(
 	})
 }
 
-// Commit implements Member.
-func (m *remoteMember) Commit(ctx context.Context, acks []kernel.Ack) error {
-	msg := &datagrouppb.MemberAcks{}
+// Commit implements Consumer.
+func (m *remoteConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
+	msg := &datagrouppb.ConsumerAcks{}
 	for _, a := range acks {
-		msg.Acks = append(msg.Acks, &datagrouppb.MemberAck{Outcome: uint32(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
+		msg.Acks = append(msg.Acks, &datagrouppb.ConsumerAck{Outcome: uint32(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
 	}
-	return m.stream.call(ctx, &datagrouppb.MemberRequest{Member: m.id, Call: &datagrouppb.MemberRequest_Commit{Commit: msg}}, nil)
+	return m.stream.call(ctx, &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Commit{Commit: msg}}, nil)
 }
 
-// Acquire implements Member.
-func (m *remoteMember) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+// Acquire implements Consumer.
+func (m *remoteConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	s := m.stream
-	call := &datagrouppb.MemberRequest{Member: m.id, Call: &datagrouppb.MemberRequest_Acquire{Acquire: uint32(max)}}
-	return s.call(context.Background(), call, func(reply *datagrouppb.MemberReply) error {
+	call := &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Acquire{Acquire: uint32(max)}}
+	return s.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error {
 		batch, err := s.decoded.decode(reply.Deliveries)
 		if err != nil {
 			return err
@@ -262,21 +262,21 @@ func (m *remoteMember) Acquire(max int, fn func(batch []kernel.Delivery, ready i
 	})
 }
 
-// Reacquire implements Member.
-func (m *remoteMember) Reacquire(records []kernel.RecordID) []bool {
+// Reacquire implements Consumer.
+func (m *remoteConsumer) Reacquire(records []kernel.RecordID) []bool {
 	held := make([]bool, len(records))
-	call := &datagrouppb.MemberRequest{Member: m.id, Call: &datagrouppb.MemberRequest_Reacquire{Reacquire: encodeIDs(records)}}
-	_ = m.stream.call(context.Background(), call, func(reply *datagrouppb.MemberReply) error { // after an error none is held
+	call := &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Reacquire{Reacquire: encodeIDs(records)}}
+	_ = m.stream.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error { // after an error none is held
 		copy(held, reply.Held)
 		return nil
 	})
 	return held
 }
 
-// Read implements Member.
-func (m *remoteMember) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
-	call := &datagrouppb.MemberRequest{Member: m.id, Call: &datagrouppb.MemberRequest_Read{Read: encodeIDs([]kernel.RecordID{r})}}
-	err = m.stream.call(context.Background(), call, func(reply *datagrouppb.MemberReply) error {
+// Read implements Consumer.
+func (m *remoteConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
+	call := &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Read{Read: encodeIDs([]kernel.RecordID{r})}}
+	err = m.stream.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error {
 		batch, err := m.stream.decoded.decode(reply.Deliveries)
 		if ok = len(batch) > 0; ok {
 			fn(batch[0].Record)
@@ -286,10 +286,10 @@ func (m *remoteMember) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, 
 	return ok, err
 }
 
-// ReplayStart implements Member.
-func (m *remoteMember) ReplayStart() []int64 { return m.replayStart }
+// ReplayStart implements Consumer.
+func (m *remoteConsumer) ReplayStart() []int64 { return m.replayStart }
 
-func (m *remoteMember) qos2(c qos2Call) {
+func (m *remoteConsumer) qos2(c qos2Call) {
 	s := m.stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -300,17 +300,17 @@ func (m *remoteMember) qos2(c qos2Call) {
 	})
 }
 
-// Stop implements Member.
-func (m *remoteMember) Stop() {
+// Stop implements Consumer.
+func (m *remoteConsumer) Stop() {
 	if m.close(); !m.stopped {
 		m.stopped = true
-		m.do(datagrouppb.MemberAction_MEMBER_ACTION_STOP)
+		m.do(datagrouppb.ConsumerAction_CONSUMER_ACTION_STOP)
 		m.repay(allUnits)
 	}
 }
 
-// Leave implements Member.
-func (m *remoteMember) Leave() {
+// Leave implements Consumer.
+func (m *remoteConsumer) Leave() {
 	m.close()
 	m.stream.mu.Lock()
 	pushed := m.pushed
@@ -320,21 +320,21 @@ func (m *remoteMember) Leave() {
 	}
 	if !m.left {
 		m.stopped, m.left = true, true
-		m.do(datagrouppb.MemberAction_MEMBER_ACTION_LEAVE)
+		m.do(datagrouppb.ConsumerAction_CONSUMER_ACTION_LEAVE)
 	}
 }
 
-// Abandon implements Abandoner. It also frees a member that has left.
-func (m *remoteMember) Abandon() {
+// Abandon implements Abandoner. It also frees a consumer that has left.
+func (m *remoteConsumer) Abandon() {
 	s := m.stream
 	if m.close(); !m.left {
-		m.do(datagrouppb.MemberAction_MEMBER_ACTION_FORGET)
+		m.do(datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET)
 	}
 	m.repay(allUnits)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.members, m.id)
+	delete(s.consumers, m.id)
 	if m.left {
-		s.start(action(m.id, datagrouppb.MemberAction_MEMBER_ACTION_FORGET), nil)
+		s.start(action(m.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET), nil)
 	}
 }

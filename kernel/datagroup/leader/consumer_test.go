@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 )
 
-func TestLaterEpochReplacesMember(t *testing.T) {
+func TestLaterEpochReplacesConsumer(t *testing.T) {
 	f := newFixture(t)
 	q := f.declare("q", kernel.Queue{})
 	q.publish("a")

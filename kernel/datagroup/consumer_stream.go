@@ -10,45 +10,45 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// maxRequests is the number of requests in one message on a member stream.
+// maxRequests is the number of requests in one message on a consumer stream.
 const maxRequests = 1024
 
 var errStreamEnded = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: the connection to the leader of the data group was lost")
 
-// memberStream is the client's side of a member stream. One goroutine receives its events and
+// consumerStream is the client's side of a consumer stream. One goroutine receives its events and
 // calls all Receivers, which never block, so a slow consumer delays no other.
-type memberStream struct {
+type consumerStream struct {
 	link    *link // ends after the last event was handled
 	cancel  context.CancelFunc
 	wake    chan struct{}
 	decoded decodedDeliveries // only receive uses it
 
-	mu      sync.Mutex
-	out     []*datagrouppb.MemberRequest
-	members map[uint64]*remoteMember
-	calls   map[uint64]func(*datagrouppb.MemberReply)
-	lastID  uint64 // of a member or call
-	ended   bool
-	acked   uint64 // acks so far
-	synced  uint64 // acks that the leader is known to have
+	mu        sync.Mutex
+	out       []*datagrouppb.ConsumerRequest
+	consumers map[uint64]*remoteConsumer
+	calls     map[uint64]func(*datagrouppb.ConsumerReply)
+	lastID    uint64 // of a consumer or call
+	ended     bool
+	acked     uint64 // acks so far
+	synced    uint64 // acks that the leader is known to have
 }
 
-func (g *group) openMembers() (*memberStream, error) {
+func (g *group) openConsumers() (*consumerStream, error) {
 	c := g.client
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer time.AfterFunc(openTimeout, cancel).Stop()
 	stream, err := g.streams().Consume(ctx)
 	if err == nil {
-		_ = stream.Send(&datagrouppb.MemberRequests{Client: c.id, Process: c.process.Load()}) // Recv gets the cause
+		_ = stream.Send(&datagrouppb.ConsumerRequests{Client: c.id, Process: c.process.Load()}) // Recv gets the cause
 		_, err = stream.Recv()
 	}
 	if err != nil {
 		cancel()
 		return nil, rpc.Error(err)
 	}
-	s := &memberStream{
+	s := &consumerStream{
 		cancel: cancel, wake: make(chan struct{}, 1),
-		members: make(map[uint64]*remoteMember), calls: make(map[uint64]func(*datagrouppb.MemberReply)),
+		consumers: make(map[uint64]*remoteConsumer), calls: make(map[uint64]func(*datagrouppb.ConsumerReply)),
 	}
 	linked, unlink := context.WithCancel(context.Background())
 	s.link = newLink(linked, s.join)
@@ -63,7 +63,7 @@ func (g *group) openMembers() (*memberStream, error) {
 	return s, nil
 }
 
-func (s *memberStream) send(stream datagrouppb.Streams_ConsumeClient, c *Client) {
+func (s *consumerStream) send(stream datagrouppb.Streams_ConsumeClient, c *Client) {
 	for {
 		s.mu.Lock()
 		n := min(len(s.out), maxRequests)
@@ -73,7 +73,7 @@ func (s *memberStream) send(stream datagrouppb.Streams_ConsumeClient, c *Client)
 		}
 		s.mu.Unlock()
 		if n > 0 {
-			if stream.Send(&datagrouppb.MemberRequests{Process: c.process.Load(), Requests: requests}) != nil {
+			if stream.Send(&datagrouppb.ConsumerRequests{Process: c.process.Load(), Requests: requests}) != nil {
 				return // receive gets the cause
 			}
 			continue
@@ -86,13 +86,13 @@ func (s *memberStream) send(stream datagrouppb.Streams_ConsumeClient, c *Client)
 	}
 }
 
-// request returns an unsent request of a member to which acks, credit or a call can be added. The
+// request returns an unsent request of a consumer to which acks, credit or a call can be added. The
 // caller holds mu.
-func (s *memberStream) request(member uint64) *datagrouppb.MemberRequest {
-	if n := len(s.out); n > 0 && s.out[n-1].Member == member && s.out[n-1].Call == nil {
+func (s *consumerStream) request(consumer uint64) *datagrouppb.ConsumerRequest {
+	if n := len(s.out); n > 0 && s.out[n-1].Consumer == consumer && s.out[n-1].Call == nil {
 		return s.out[n-1]
 	}
-	r := &datagrouppb.MemberRequest{Member: member}
+	r := &datagrouppb.ConsumerRequest{Consumer: consumer}
 	if !s.ended {
 		s.out = append(s.out, r)
 		signal(s.wake)
@@ -102,8 +102,8 @@ func (s *memberStream) request(member uint64) *datagrouppb.MemberRequest {
 
 // start sends the call of req. Unless the stream ends first, onReply runs in order with the
 // deliveries; it may be nil if no reply is needed. The caller holds mu.
-func (s *memberStream) start(req *datagrouppb.MemberRequest, onReply func(*datagrouppb.MemberReply)) {
-	r := s.request(req.Member)
+func (s *consumerStream) start(req *datagrouppb.ConsumerRequest, onReply func(*datagrouppb.ConsumerReply)) {
+	r := s.request(req.Consumer)
 	r.Call = req.Call
 	if onReply != nil && !s.ended {
 		s.lastID++
@@ -113,10 +113,10 @@ func (s *memberStream) start(req *datagrouppb.MemberRequest, onReply func(*datag
 
 // call is start that waits for the reply and returns its error. onReply, which may be nil, gets
 // only a successful one, and may still run after ctx has ended.
-func (s *memberStream) call(ctx context.Context, req *datagrouppb.MemberRequest, onReply func(*datagrouppb.MemberReply) error) error {
+func (s *consumerStream) call(ctx context.Context, req *datagrouppb.ConsumerRequest, onReply func(*datagrouppb.ConsumerReply) error) error {
 	done := make(chan error, 1)
 	s.mu.Lock()
-	s.start(req, func(reply *datagrouppb.MemberReply) {
+	s.start(req, func(reply *datagrouppb.ConsumerReply) {
 		err := reply.Error.Err()
 		if err == nil && onReply != nil {
 			err = onReply(reply)
@@ -141,23 +141,23 @@ func (s *memberStream) call(ctx context.Context, req *datagrouppb.MemberRequest,
 	}
 }
 
-func action(member uint64, a datagrouppb.MemberAction) *datagrouppb.MemberRequest {
-	return &datagrouppb.MemberRequest{Member: member, Call: &datagrouppb.MemberRequest_Action{Action: a}}
+func action(consumer uint64, a datagrouppb.ConsumerAction) *datagrouppb.ConsumerRequest {
+	return &datagrouppb.ConsumerRequest{Consumer: consumer, Call: &datagrouppb.ConsumerRequest_Action{Action: a}}
 }
 
 // syncAcks waits until the leader has the acks made so far, or cannot get them.
-func (s *memberStream) syncAcks(ctx context.Context) {
+func (s *consumerStream) syncAcks(ctx context.Context) {
 	s.mu.Lock()
 	acked, synced := s.acked, s.synced
 	s.mu.Unlock()
-	if acked > synced && s.call(ctx, action(0, datagrouppb.MemberAction_MEMBER_ACTION_SYNC), nil) == nil {
+	if acked > synced && s.call(ctx, action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC), nil) == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.synced = max(s.synced, acked)
 	}
 }
 
-func (s *memberStream) receive(stream datagrouppb.Streams_ConsumeClient) error {
+func (s *consumerStream) receive(stream datagrouppb.Streams_ConsumeClient) error {
 	for {
 		msg, err := stream.Recv()
 		if err != nil {
@@ -172,17 +172,17 @@ func (s *memberStream) receive(stream datagrouppb.Streams_ConsumeClient) error {
 	}
 }
 
-func (s *memberStream) handle(e *datagrouppb.MemberEvent) error {
+func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 	s.mu.Lock()
-	m, onReply := s.members[e.Member], s.calls[e.GetReply().GetCallId()]
+	m, onReply := s.consumers[e.Consumer], s.calls[e.GetReply().GetCallId()]
 	delete(s.calls, e.GetReply().GetCallId())
 	s.mu.Unlock()
 	if onReply != nil {
 		onReply(e.GetReply())
-	} else if e, ok := e.Event.(*datagrouppb.MemberEvent_Paused); ok {
+	} else if e, ok := e.Event.(*datagrouppb.ConsumerEvent_Paused); ok {
 		if s.link.setPaused(e.Paused); e.Paused {
 			s.mu.Lock()
-			s.start(action(0, datagrouppb.MemberAction_MEMBER_ACTION_PAUSED), nil)
+			s.start(action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_PAUSED), nil)
 			s.mu.Unlock()
 		}
 	}
@@ -190,46 +190,46 @@ func (s *memberStream) handle(e *datagrouppb.MemberEvent) error {
 		return nil
 	}
 	switch e := e.Event.(type) {
-	case *datagrouppb.MemberEvent_Deliveries:
+	case *datagrouppb.ConsumerEvent_Deliveries:
 		batch, err := s.decoded.decode(e.Deliveries)
 		if err != nil {
 			return err
 		}
 		m.deliver(batch)
-	case *datagrouppb.MemberEvent_Ended:
+	case *datagrouppb.ConsumerEvent_Ended:
 		m.end(e.Ended.Err())
-	case *datagrouppb.MemberEvent_Qos2:
+	case *datagrouppb.ConsumerEvent_Qos2:
 		ids := make([]uint16, len(e.Qos2.PacketIds))
 		for i, id := range e.Qos2.PacketIds {
 			ids[i] = uint16(id)
 		}
 		reportQoS2(m.to, e.Qos2.Kind, ids, e.Qos2.Error.Err())
-	case *datagrouppb.MemberEvent_PrefetchWanted:
+	case *datagrouppb.ConsumerEvent_PrefetchWanted:
 		s.mu.Lock()
 		m.wanted = int(e.PrefetchWanted)
 		s.mu.Unlock()
 		m.borrow()
-	case *datagrouppb.MemberEvent_PrefetchUnused:
+	case *datagrouppb.ConsumerEvent_PrefetchUnused:
 		m.repay(int(e.PrefetchUnused))
 	}
 	return nil
 }
 
-// end closes the stream's members and frees the units that the leader still had.
-func (s *memberStream) end() {
+// end closes the stream's consumers and frees the units that the leader still had.
+func (s *consumerStream) end() {
 	s.mu.Lock()
-	members := s.members
-	s.ended, s.members, s.calls, s.out = true, nil, nil, nil
+	consumers := s.consumers
+	s.ended, s.consumers, s.calls, s.out = true, nil, nil, nil
 	s.mu.Unlock()
-	for _, m := range members {
+	for _, m := range consumers {
 		m.close()
 		m.repay(allUnits)
 	}
 }
 
 // join implements Group.Join at the stream's leader.
-func (s *memberStream) join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error) {
-	m := &remoteMember{stream: s, to: to, auto: req.Options.AutoSettle, ordered: req.ordered(), pool: req.Options.SharedPrefetch}
+func (s *consumerStream) join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
+	m := &remoteConsumer{stream: s, to: to, auto: req.Options.AutoSettle, ordered: req.ordered(), pool: req.Options.SharedPrefetch}
 	m.qos2Methods.caller = m
 	s.mu.Lock()
 	if s.ended {
@@ -237,12 +237,12 @@ func (s *memberStream) join(ctx context.Context, req *JoinRequest, to kernel.Rec
 		return nil, errStreamEnded
 	}
 	s.lastID++
-	m.id, s.members[s.lastID] = s.lastID, m
+	m.id, s.consumers[s.lastID] = s.lastID, m
 	s.mu.Unlock()
 
 	var lost []kernel.RecordID
-	call := &datagrouppb.MemberRequest{Member: m.id, Call: &datagrouppb.MemberRequest_Join{Join: encodeJoin(req)}}
-	err := s.call(ctx, call, func(reply *datagrouppb.MemberReply) error {
+	call := &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Join{Join: encodeJoin(req)}}
+	err := s.call(ctx, call, func(reply *datagrouppb.ConsumerReply) error {
 		m.replayStart, lost = reply.ReplayStart, decodeIDs(reply.Lost)
 		return nil
 	})
@@ -250,8 +250,8 @@ func (s *memberStream) join(ctx context.Context, req *JoinRequest, to kernel.Rec
 		m.close()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.members, m.id)
-		s.start(action(m.id, datagrouppb.MemberAction_MEMBER_ACTION_FORGET), nil)
+		delete(s.consumers, m.id)
+		s.start(action(m.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET), nil)
 		return nil, err
 	}
 	if to, ok := to.(kernel.Holder); ok && len(lost) > 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// qos2Linger is how long a member that has left can finish its QoS 2 deliveries.
+// qos2Linger is how long a consumer that has left can finish its QoS 2 deliveries.
 const qos2Linger = time.Minute
 
 var (
@@ -20,12 +20,12 @@ var (
 	errLeft      = kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has ended")
 )
 
-// member implements Member across leaders. It joins at each one with the credit that is left.
-type member struct {
+// consumer implements Consumer across leaders. It joins at each one with the credit that is left.
+type consumer struct {
 	qos2Methods
 	group *group
 	to    kernel.Receiver
-	// session is JoinRequest.Group if the member is ordered, and otherwise empty.
+	// session is JoinRequest.Group if the consumer is ordered, and otherwise empty.
 	session string
 
 	// op serializes joining and the calls that wait for delivery to pause or end. It guards req.
@@ -46,12 +46,12 @@ type member struct {
 	unacked  unacked
 }
 
-// attachment is a member's membership at one leader, and the Receiver that this leader calls.
+// attachment is a consumer's registration at one leader, and the Receiver that this leader calls.
 type attachment struct {
-	member *member
-	link   *link
-	inner  Member
-	broken bool // the leader has ended it, but the member continues; guarded by member.mu
+	consumer *consumer
+	link     *link
+	inner    Consumer
+	broken   bool // the leader has ended it, but the consumer continues; guarded by consumer.mu
 }
 
 // unacked tells the deliveries of earlier leaders from those of the current one. It only counts
@@ -63,14 +63,14 @@ type unacked struct {
 }
 
 // Join implements Group.
-func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error) {
+func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
 	if req.Options.Fetches { // the client finds the next leader itself
 		if local := g.client.local(g.loc); local != nil {
 			return local.Join(ctx, req, to)
 		}
 		return nil, rpc.ErrNotLeader
 	}
-	m := &member{group: g, to: to, req: *req}
+	m := &consumer{group: g, to: to, req: *req}
 	m.qos2Methods.caller = m
 	if req.ordered() {
 		m.session = req.Group
@@ -86,7 +86,7 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 }
 
 // attach joins at the current leader and waits for one until ctx ends.
-func (m *member) attach(ctx context.Context, again bool) error {
+func (m *consumer) attach(ctx context.Context, again bool) error {
 	for retry := (backoff{}); ; {
 		l, err := m.group.awaitLink(ctx)
 		if err != nil {
@@ -106,7 +106,7 @@ func (m *member) attach(ctx context.Context, again bool) error {
 	}
 }
 
-func (m *member) joinAt(ctx context.Context, l *link, again bool) error {
+func (m *consumer) joinAt(ctx context.Context, l *link, again bool) error {
 	m.op.Lock()
 	defer m.op.Unlock()
 	if m.isOver() {
@@ -125,7 +125,7 @@ func (m *member) joinAt(ctx context.Context, l *link, again bool) error {
 	}
 	m.mu.Unlock()
 
-	a := &attachment{member: m, link: l}
+	a := &attachment{consumer: m, link: l}
 	inner, err := l.join(ctx, &req, a)
 	if err != nil {
 		return err
@@ -149,7 +149,7 @@ func (m *member) joinAt(ctx context.Context, l *link, again bool) error {
 }
 
 // restoreCredit gives a new leader the remaining credit, unless it is withheld. The caller holds mu.
-func (m *member) restoreCredit() {
+func (m *consumer) restoreCredit() {
 	if m.at != nil && m.withheld == 0 {
 		m.at.inner.Credit(m.credit)
 	}
@@ -157,7 +157,7 @@ func (m *member) restoreCredit() {
 
 // addQueued adds the records of the acks and binds that wait for a leader to held, because the
 // Holder no longer lists them.
-func (m *member) addQueued(held []kernel.RecordID) []kernel.RecordID {
+func (m *consumer) addQueued(held []kernel.RecordID) []kernel.RecordID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, ack := range m.acks {
@@ -180,10 +180,10 @@ func (m *member) addQueued(held []kernel.RecordID) []kernel.RecordID {
 	})
 }
 
-// detach ends the attachment and reports whether it was the member's current one. No delivery
+// detach ends the attachment and reports whether it was the consumer's current one. No delivery
 // follows.
 func (a *attachment) detach() bool {
-	m := a.member
+	m := a.consumer
 	m.op.Lock()
 	defer m.op.Unlock()
 	m.mu.Lock()
@@ -206,10 +206,10 @@ func (a *attachment) detach() bool {
 	return true
 }
 
-// leave is detach for a member that does not join again.
+// leave is detach for a consumer that does not join again.
 func (a *attachment) leave() {
-	if a.detach() && a.member.session != "" {
-		a.link.moved(a.member.session)
+	if a.detach() && a.consumer.session != "" {
+		a.link.moved(a.consumer.session)
 	}
 }
 
@@ -217,7 +217,7 @@ func (a *attachment) leave() {
 // the new leader no credit. Call release after the rejoin: it waits until the session's other
 // subscriptions have rejoined too, which preserves publish order, and then grants the credit.
 func (a *attachment) withhold() (release func()) {
-	m := a.member
+	m := a.consumer
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.withheld++
@@ -232,7 +232,7 @@ func (a *attachment) withhold() (release func()) {
 	}
 }
 
-func abandon(m Member) {
+func abandon(m Consumer) {
 	if a, ok := m.(Abandoner); ok {
 		a.Abandon()
 	} else {
@@ -242,7 +242,7 @@ func abandon(m Member) {
 
 // rejoin replaces the attachment with one at the next leader, however long that takes.
 func (a *attachment) rejoin() {
-	m, c := a.member, a.member.group.client
+	m, c := a.consumer, a.consumer.group.client
 	if !a.detach() {
 		return
 	}
@@ -271,7 +271,7 @@ func (a *attachment) rejoin() {
 }
 
 // end tells the consumer that it has ended, unless it knows.
-func (m *member) end(reason error) {
+func (m *consumer) end(reason error) {
 	if _, first := m.finish(reason); reportsEnd(first, reason) && m.to != nil {
 		m.to.Ended(reason)
 	}
@@ -283,9 +283,9 @@ func reportsEnd(running bool, reason error) bool {
 	return running || kernel.CodeOf(reason) == kernel.CodeTimeout
 }
 
-// finish keeps the member from joining again. It returns the attachment, which may be nil, and
+// finish keeps the consumer from joining again. It returns the attachment, which may be nil, and
 // whether this was the first call.
-func (m *member) finish(reason error) (a *attachment, first bool) {
+func (m *consumer) finish(reason error) (a *attachment, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if first = !m.over; first {
@@ -296,13 +296,13 @@ func (m *member) finish(reason error) (a *attachment, first bool) {
 	return m.at, first
 }
 
-func (m *member) isOver() bool {
+func (m *consumer) isOver() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.over
 }
 
-func (m *member) current() *attachment {
+func (m *consumer) current() *attachment {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.at
@@ -310,12 +310,12 @@ func (m *member) current() *attachment {
 
 // Deliver implements kernel.Receiver.
 func (a *attachment) Deliver(batch []kernel.Delivery) {
-	a.member.delivered(batch, len(batch))
-	a.member.to.Deliver(batch)
+	a.consumer.delivered(batch, len(batch))
+	a.consumer.to.Deliver(batch)
 }
 
 // delivered accounts for records that used so much credit.
-func (m *member) delivered(batch []kernel.Delivery, credit int) {
+func (m *consumer) delivered(batch []kernel.Delivery, credit int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.credit -= credit
@@ -340,7 +340,7 @@ func (m *member) delivered(batch []kernel.Delivery, credit int) {
 
 // Admit implements kernel.FlowController.
 func (a *attachment) Admit(records, bytes int) bool {
-	to, ok := a.member.to.(kernel.FlowController)
+	to, ok := a.consumer.to.(kernel.FlowController)
 	return !ok || to.Admit(records, bytes)
 }
 
@@ -349,7 +349,7 @@ func (a *attachment) Holding() []kernel.RecordID { return nil }
 
 // Lost implements kernel.Holder.
 func (a *attachment) Lost(records []kernel.RecordID) {
-	m := a.member
+	m := a.consumer
 	if to, ok := m.to.(kernel.Holder); ok && len(records) > 0 {
 		to.Lost(records)
 		m.mu.Lock()
@@ -358,9 +358,9 @@ func (a *attachment) Lost(records []kernel.RecordID) {
 	}
 }
 
-// Ended implements kernel.Receiver. The loss of a leader does not end the member.
+// Ended implements kernel.Receiver. The loss of a leader does not end the consumer.
 func (a *attachment) Ended(reason error) {
-	m := a.member
+	m := a.consumer
 	if !kernel.Unserved(reason) {
 		m.end(reason)
 		return
@@ -372,8 +372,8 @@ func (a *attachment) Ended(reason error) {
 	}
 }
 
-// Credit implements Member.
-func (m *member) Credit(n int) {
+// Credit implements Consumer.
+func (m *consumer) Credit(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.credit += n
@@ -382,8 +382,8 @@ func (m *member) Credit(n int) {
 	}
 }
 
-// Settle implements Member.
-func (m *member) Settle(o kernel.Outcome, partition int32, first, last int64) {
+// Settle implements Consumer.
+func (m *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	ack := kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last}
@@ -401,12 +401,12 @@ func (m *member) Settle(o kernel.Outcome, partition int32, first, last int64) {
 
 // waits reports whether QoS 2 calls and a Holder's acks are kept for the next leader. The caller
 // holds mu.
-func (m *member) waits() bool {
+func (m *consumer) waits() bool {
 	return !m.over && (m.at == nil || m.at.broken || m.at.link.paused.Load())
 }
 
 // flush passes on the acks and QoS 2 calls that no longer wait. The caller holds mu.
-func (m *member) flush() {
+func (m *consumer) flush() {
 	if m.waits() {
 		return
 	}
@@ -449,8 +449,8 @@ func (u *unacked) filter(dst []kernel.Ack, ack kernel.Ack) []kernel.Ack {
 	return dst
 }
 
-// Commit implements Member.
-func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
+// Commit implements Consumer.
+func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	var valid []kernel.Ack
 	m.mu.Lock()
 	a, replays := m.at, m.resume != nil
@@ -474,8 +474,8 @@ func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
 	return err
 }
 
-// Acquire implements Member. It waits for a leader.
-func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+// Acquire implements Consumer. It waits for a leader.
+func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	var retry backoff
 	for start := time.Now(); time.Since(start) < m.group.client.leaderWait; {
 		m.mu.Lock()
@@ -500,8 +500,8 @@ func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64))
 	return m.group.errNoLeader()
 }
 
-// SetSharedPrefetch implements Member.
-func (m *member) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+// SetSharedPrefetch implements Consumer.
+func (m *consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
 	m.op.Lock()
 	defer m.op.Unlock()
 	if m.req.Options.SharedPrefetch != nil {
@@ -520,15 +520,15 @@ func (m *member) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int)
 	}
 }
 
-// ReplayStart implements Member. After deliveries it returns the next offsets.
-func (m *member) ReplayStart() []int64 {
+// ReplayStart implements Consumer. After deliveries it returns the next offsets.
+func (m *consumer) ReplayStart() []int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.resume)
 }
 
-// Stop implements Member.
-func (m *member) Stop() {
+// Stop implements Consumer.
+func (m *consumer) Stop() {
 	m.op.Lock()
 	defer m.op.Unlock()
 	if a, _ := m.finish(nil); a != nil {
@@ -536,8 +536,8 @@ func (m *member) Stop() {
 	}
 }
 
-// Leave implements Member.
-func (m *member) Leave() {
+// Leave implements Consumer.
+func (m *consumer) Leave() {
 	m.op.Lock()
 	a, _ := m.finish(nil)
 	if a != nil {
@@ -556,16 +556,16 @@ func (m *member) Leave() {
 	}
 }
 
-// Reacquire implements Member. Without a leader it takes nothing back.
-func (m *member) Reacquire(records []kernel.RecordID) []bool {
+// Reacquire implements Consumer. Without a leader it takes nothing back.
+func (m *consumer) Reacquire(records []kernel.RecordID) []bool {
 	if a := m.current(); a != nil {
 		return a.inner.Reacquire(records)
 	}
 	return make([]bool, len(records))
 }
 
-// Read implements Member. It does not wait for a leader.
-func (m *member) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+// Read implements Consumer. It does not wait for a leader.
+func (m *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
 	if a := m.current(); a != nil {
 		return a.inner.Read(r, fn)
 	}

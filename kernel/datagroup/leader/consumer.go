@@ -13,8 +13,8 @@ import (
 
 var errFenced = &kernel.Error{Code: kernel.CodeFenced, Detail: "a newer connection has taken over the session"}
 
-// member is a consumer that competes for the records of a share group.
-type member struct {
+// consumer competes for the records of a share group.
+type consumer struct {
 	*store.Consumer
 	l       *Leader
 	g       *shareGroup
@@ -23,10 +23,10 @@ type member struct {
 	left    sync.Once
 }
 
-var _ datagroup.Fetcher = (*member)(nil)
+var _ datagroup.Fetcher = (*consumer)(nil)
 
 // Join implements datagroup.Group.
-func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Member, error) {
+func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
 	g, err := l.lookUpGroup(ctx, req.Topic, req.Group, req.Revision)
 	if err == nil && req.Revision != 0 && g.created > req.Revision { // it was deleted and created again
 		err = noQueue(g.addr)
@@ -44,7 +44,7 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	g.joining++
 	l.mu.Unlock()
 
-	m := &member{l: l, g: g, req: *req, counted: !req.Options.Pull}
+	m := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
 	m.req.Held = nil
 	replaced, err := m.enter(to)
 	if err != nil {
@@ -62,9 +62,9 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	return m, nil
 }
 
-// enter joins the store and ends the join that g.joining counts. It returns the members of the
+// enter joins the store and ends the join that g.joining counts. It returns the consumers of the
 // session's earlier epochs.
-func (m *member) enter(to kernel.Receiver) (replaced []*member, err error) {
+func (m *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
 	l, g, session := m.l, m.g, m.req.Options.Session
 	options := m.req.Options
 	options.AutoSettle = options.AutoSettle && !m.req.Remote
@@ -99,30 +99,30 @@ func (m *member) enter(to kernel.Receiver) (replaced []*member, err error) {
 	return replaced, err
 }
 
-// add registers a member. Leader.mu is held.
-func (g *shareGroup) add(m *member) {
-	if g.members == nil {
-		g.members = make(map[*member]struct{})
+// add registers a consumer. Leader.mu is held.
+func (g *shareGroup) add(m *consumer) {
+	if g.consumers == nil {
+		g.consumers = make(map[*consumer]struct{})
 	}
-	g.members[m] = struct{}{}
+	g.consumers[m] = struct{}{}
 	if session := m.req.Options.Session; session != "" {
 		if g.sessions == nil {
-			g.sessions = make(map[string]map[*member]struct{})
+			g.sessions = make(map[string]map[*consumer]struct{})
 		}
 		if g.sessions[session] == nil {
-			g.sessions[session] = make(map[*member]struct{})
+			g.sessions[session] = make(map[*consumer]struct{})
 		}
 		g.sessions[session][m] = struct{}{}
 	}
 	if g.joined = true; m.counted {
-		g.consumers++
+		g.active++
 		g.consumed = true
 	}
 }
 
 // remove reverses add, except for the consumer count. Leader.mu is held.
-func (g *shareGroup) remove(m *member) {
-	delete(g.members, m)
+func (g *shareGroup) remove(m *consumer) {
+	delete(g.consumers, m)
 	session := m.req.Options.Session
 	if delete(g.sessions[session], m); len(g.sessions[session]) == 0 {
 		delete(g.sessions, session)
@@ -131,7 +131,7 @@ func (g *shareGroup) remove(m *member) {
 
 // markConsumed logs that an auto-delete queue has had a consumer, so that a later leader deletes
 // it if no consumer rejoins. A node without peers keeps such a queue over a restart.
-func (l *Leader) markConsumed(m *member) error {
+func (l *Leader) markConsumed(m *consumer) error {
 	if q := l.declaration(m.g); q == nil || !q.AutoDelete || m.req.Options.Pull || !l.host.hasPeers(l.store) {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (l *Leader) markConsumed(m *member) error {
 }
 
 // reacquire takes back the records that the consumer held at an earlier leader.
-func (m *member) reacquire(held []kernel.RecordID, to kernel.Receiver) {
+func (m *consumer) reacquire(held []kernel.RecordID, to kernel.Receiver) {
 	if len(held) == 0 {
 		return
 	}
@@ -154,60 +154,60 @@ func (m *member) reacquire(held []kernel.RecordID, to kernel.Receiver) {
 	}
 }
 
-// Commit implements datagroup.Member.
-func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
+// Commit implements datagroup.Consumer.
+func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
 	}
 	return m.l.store.SyncAcks(ctx, m.Consumer)
 }
 
-// Acquire implements datagroup.Member.
-func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+// Acquire implements datagroup.Consumer.
+func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	m.l.mu.Lock()
 	m.l.touch(m.g)
 	m.l.mu.Unlock()
 	return m.Consumer.Acquire(max, fn)
 }
 
-// Read implements datagroup.Member.
-func (m *member) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
+// Read implements datagroup.Consumer.
+func (m *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
 	if ok = m.Consumer.Read(r, fn); !ok && m.l.ctx.Err() != nil {
 		err = rpc.ErrNotLeader
 	}
 	return ok, err
 }
 
-// ReplayStart implements datagroup.Member.
-func (*member) ReplayStart() []int64 { return nil }
+// ReplayStart implements datagroup.Consumer.
+func (*consumer) ReplayStart() []int64 { return nil }
 
-// Stop implements datagroup.Member.
-func (m *member) Stop() {
+// Stop implements datagroup.Consumer.
+func (m *consumer) Stop() {
 	m.Consumer.Stop()
 	m.release(false, false)
 }
 
-// Leave implements datagroup.Member. The queue of a fetching consumer is deleted only after a
+// Leave implements datagroup.Consumer. The queue of a fetching consumer is deleted only after a
 // delay, because Kafka clients close and reopen their share sessions after errors.
-func (m *member) Leave() { m.leave(m.req.Options.Fetches) }
+func (m *consumer) Leave() { m.leave(m.req.Options.Fetches) }
 
 // Abandon implements datagroup.Abandoner.
-func (m *member) Abandon() { m.leave(true) }
+func (m *consumer) Abandon() { m.leave(true) }
 
-func (m *member) leave(mayRejoin bool) {
+func (m *consumer) leave(mayRejoin bool) {
 	m.left.Do(func() {
 		m.Consumer.Leave()
 		m.release(true, mayRejoin)
 	})
 }
 
-// release stops counting the member as a consumer, and deletes its share group if that is idle.
-func (m *member) release(left, mayRejoin bool) {
+// release stops counting the consumer, and deletes its share group if that is idle.
+func (m *consumer) release(left, mayRejoin bool) {
 	l, g := m.l, m.g
 	l.mu.Lock()
 	if m.counted {
 		m.counted = false
-		g.consumers--
+		g.active--
 		l.touch(g)
 	}
 	if left {

@@ -17,8 +17,8 @@ func eachMove(t *testing.T, run func(t *testing.T, q *testQueue, next int)) {
 	}
 }
 
-// fail ends the term and waits until its members have left the store, as after a real failover.
-func (q *testQueue) fail(of *consumer) {
+// fail ends the term and waits until its consumers have left the store, as after a real failover.
+func (q *testQueue) fail(of *testConsumer) {
 	q.t.Helper()
 	q.depose(q.loc)
 	of.awaitDetached()
@@ -48,7 +48,7 @@ func TestRejoinWithRemainingCredit(t *testing.T) {
 }
 
 // joinOrdered joins as a subscription of a persistent MQTT session.
-func (q *testQueue) joinOrdered(node int, to kernel.Receiver) Member {
+func (q *testQueue) joinOrdered(node int, to kernel.Receiver) Consumer {
 	q.t.Helper()
 	req := &JoinRequest{Group: kernel.SessionAddress("/", "s", kernel.Filter, "t").Group}
 	m, err := q.nodes[node].Group(q.loc).Join(q.t.Context(), req, to)
@@ -58,11 +58,11 @@ func (q *testQueue) joinOrdered(node int, to kernel.Receiver) Member {
 	return m
 }
 
-func TestOrderedMemberTakesDeliveriesUnderWay(t *testing.T) {
+func TestOrderedConsumerTakesDeliveriesUnderWay(t *testing.T) {
 	q := newCluster(t).newQueue(group1, 0)
 	q.fill(3, 1)
 	c := q.newConsumer()
-	c.Member = q.joinOrdered(1, c)
+	c.Consumer = q.joinOrdered(1, c)
 	thaw := q.nodes[1].freeze()
 	c.Credit(2)
 	q.awaitCounts(1, 2)
@@ -87,15 +87,15 @@ func (h *slowHolder) Holding() []kernel.RecordID {
 	return nil
 }
 
-func TestOrderedMembersResumeTogether(t *testing.T) {
+func TestOrderedConsumersResumeTogether(t *testing.T) {
 	eachMove(t, func(t *testing.T, q *testQueue, next int) {
-		fast, slow := q.newConsumer(), &slowHolder{holder{consumer: q.newConsumer()}, make(chan struct{})}
-		fast.Member, slow.Member = q.joinOrdered(0, fast), q.joinOrdered(0, slow)
+		fast, slow := q.newConsumer(), &slowHolder{holder{testConsumer: q.newConsumer()}, make(chan struct{})}
+		fast.Consumer, slow.Consumer = q.joinOrdered(0, fast), q.joinOrdered(0, slow)
 		fast.Credit(1)
 		q.fail(fast)
 		q.fill(1, 1)
 		q.moveTo(next)
-		eventually(t, "one member has joined again", func() bool { return fast.Member.(*member).current() != nil })
+		eventually(t, "one consumer has joined again", func() bool { return fast.Consumer.(*consumer).current() != nil })
 		other := q.join(2, kernel.ConsumerOptions{})
 		other.Credit(1)
 		other.expect(0) // so fast has no credit
@@ -137,7 +137,7 @@ func TestHolderKeepsItsRecords(t *testing.T) {
 		h := q.joinHolder(0)
 		h.Credit(4)
 		h.expect(0, 1, 2, 3)
-		q.fail(h.consumer)
+		q.fail(h.testConsumer)
 
 		thief, err := q.store.Join(q.id, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil || !thief.Reacquire([]kernel.RecordID{{Offset: 0}})[0] {
@@ -179,7 +179,7 @@ func TestPendingQoS2CallIsUnknown(t *testing.T) {
 }
 
 // dropRequests loses everything that is sent from now on.
-func (s *memberStream) dropRequests() {
+func (s *consumerStream) dropRequests() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true
@@ -196,7 +196,7 @@ func TestQoS2CallsWaitDuringATransfer(t *testing.T) {
 			resume := q.nodes[0].Pause(t.Context(), group1)
 			h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
 			if succeeds {
-				q.fail(h.consumer)
+				q.fail(h.testConsumer)
 				q.moveTo(2)
 			}
 			resume()
@@ -268,7 +268,7 @@ func TestUnresponsiveNode(t *testing.T) {
 	q.fill(records, size)
 	local := q.nodes[0].group(group1).local
 	local.mu.Lock()
-	stream := local.consumers[q.nodes[1].id]
+	stream := local.consumerServers[q.nodes[1].id]
 	local.mu.Unlock()
 	eventually(t, "the consumer is throttled", func() bool {
 		stream.mu.Lock()
@@ -287,21 +287,21 @@ func TestUnresponsiveNode(t *testing.T) {
 	q.nodes[1].freeze()
 	q.endProcess(2)
 	q.awaitCounts(records, 0)
-	eventually(t, "the member is abandoned", func() bool {
+	eventually(t, "the consumer is abandoned", func() bool {
 		q.joinMu.Lock()
 		defer q.joinMu.Unlock()
 		return q.abandoned == 1
 	})
 }
 
-func TestManyMembersRejoin(t *testing.T) {
+func TestManyConsumersRejoin(t *testing.T) {
 	const n = 3000
 	q := newCluster(t).newQueue(group1, 0)
 	for range n {
 		q.join(0, kernel.ConsumerOptions{})
 	}
 	q.moveTo(1)
-	eventually(t, "all members have joined again", func() bool {
+	eventually(t, "all consumers have joined again", func() bool {
 		q.joinMu.Lock()
 		defer q.joinMu.Unlock()
 		return len(q.joins) == 2*n

@@ -11,26 +11,26 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// outboxBytes is how much may wait to be sent on a member stream before its members lose their
+// outboxBytes is how much may wait to be sent on a consumer stream before its consumers lose their
 // credit. Each of them can exceed it by one batch below kernel.LargeDelivery.
 const outboxBytes = 4 << 20
 
-// memberServer is the leader's side of a member stream.
-type memberServer struct {
+// consumerServer is the leader's side of a consumer stream.
+type consumerServer struct {
 	server  *server
 	ctx     context.Context
 	cancel  context.CancelFunc
 	wake    chan struct{}
 	process atomic.Uint32  // of the client
-	joined  sync.WaitGroup // members that have not been abandoned
-	done    chan struct{}  // closed when the stream has ended and all members have left
+	joined  sync.WaitGroup // consumers that have not been abandoned
+	done    chan struct{}  // closed when the stream has ended and all consumers have left
 	paused  bool           // the client has confirmed a pause; guarded by server.mu
 
 	mu        sync.Mutex
-	members   map[uint64]*servedMember // nil once the stream has ended
-	out       []*datagrouppb.MemberEvent
+	consumers map[uint64]*servedConsumer // nil once the stream has ended
+	out       []*datagrouppb.ConsumerEvent
 	bytes     int // of out
-	throttled []*servedMember
+	throttled []*servedConsumer
 }
 
 // Consume implements datagrouppb.StreamsServer.
@@ -39,32 +39,32 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 	if err != nil {
 		return err
 	}
-	c := &memberServer{server: s, wake: make(chan struct{}, 1), done: make(chan struct{}), members: make(map[uint64]*servedMember)}
+	c := &consumerServer{server: s, wake: make(chan struct{}, 1), done: make(chan struct{}), consumers: make(map[uint64]*servedConsumer)}
 	c.process.Store(hello.Process)
 	c.ctx, c.cancel = context.WithCancel(stream.Context())
 	defer c.cancel()
 	defer context.AfterFunc(s.link.ctx, c.cancel)()
 
 	s.mu.Lock()
-	previous := s.consumers[hello.Client]
-	s.consumers[hello.Client] = c
+	previous := s.consumerServers[hello.Client]
+	s.consumerServers[hello.Client] = c
 	if s.pauses > 0 {
 		c.setPaused(true)
 	}
 	s.mu.Unlock()
-	if previous != nil { // its members would exclude their successors and keep their records
+	if previous != nil { // its consumers would exclude their successors and keep their records
 		previous.cancel()
 		<-previous.done
 	}
 	go c.watch(hello.Client)
-	if err := stream.Send(&datagrouppb.MemberEvents{}); err != nil {
+	if err := stream.Send(&datagrouppb.ConsumerEvents{}); err != nil {
 		return err
 	}
 	go c.receive(stream)
 	for {
 		ended := c.ctx.Err() != nil // the events so far are still sent
 		if events := c.next(); len(events) > 0 {
-			if err := stream.Send(&datagrouppb.MemberEvents{Events: events}); err != nil {
+			if err := stream.Send(&datagrouppb.ConsumerEvents{Events: events}); err != nil {
 				return err
 			}
 			continue
@@ -79,9 +79,9 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 	}
 }
 
-// watch abandons the members when the stream or the client's process ends. It runs beside the
+// watch abandons the consumers when the stream or the client's process ends. It runs beside the
 // sender, which blocks while the client is unresponsive.
-func (c *memberServer) watch(client uint64) {
+func (c *consumerServer) watch(client uint64) {
 	s := c.server
 	for c.ctx.Err() == nil {
 		changed := s.router.Changed()
@@ -96,55 +96,55 @@ func (c *memberServer) watch(client uint64) {
 		}
 	}
 	c.mu.Lock()
-	members := c.members
-	c.members = nil
+	consumers := c.consumers
+	c.consumers = nil
 	c.mu.Unlock()
-	for _, m := range members {
+	for _, m := range consumers {
 		go m.forget()
 	}
 	c.joined.Wait()
 	close(c.done)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.consumers[client] == c {
-		delete(s.consumers, client)
+	if s.consumerServers[client] == c {
+		delete(s.consumerServers, client)
 		s.changed.broadcast()
 	}
 }
 
 // setPaused tells the client about a pause or its end. The caller holds server.mu.
-func (c *memberServer) setPaused(paused bool) {
+func (c *consumerServer) setPaused(paused bool) {
 	c.paused = false
-	c.emit(&datagrouppb.MemberEvent{Event: &datagrouppb.MemberEvent_Paused{Paused: paused}})
+	c.emit(&datagrouppb.ConsumerEvent{Event: &datagrouppb.ConsumerEvent_Paused{Paused: paused}})
 }
 
-func eventSize(e *datagrouppb.MemberEvent) int {
+func eventSize(e *datagrouppb.ConsumerEvent) int {
 	return entryOverhead + len(e.GetDeliveries().GetRecords()) + len(e.GetReply().GetDeliveries().GetRecords())
 }
 
-func (c *memberServer) emit(e *datagrouppb.MemberEvent) {
+func (c *consumerServer) emit(e *datagrouppb.ConsumerEvent) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.emitLocked(e)
 }
 
-func (c *memberServer) emitLocked(e *datagrouppb.MemberEvent) {
-	if c.members != nil {
+func (c *consumerServer) emitLocked(e *datagrouppb.ConsumerEvent) {
+	if c.consumers != nil {
 		c.out = append(c.out, e)
 		c.bytes += eventSize(e)
 		signal(c.wake)
 	}
 }
 
-// next takes the events of one message, and restores the members' credit if that makes room.
-func (c *memberServer) next() []*datagrouppb.MemberEvent {
+// next takes the events of one message, and restores the consumers' credit if that makes room.
+func (c *consumerServer) next() []*datagrouppb.ConsumerEvent {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, size := 0, 0
 	for ; n < len(c.out) && size < batchBytes; n++ {
 		size += eventSize(c.out[n])
 	}
-	events := append([]*datagrouppb.MemberEvent(nil), c.out[:n]...)
+	events := append([]*datagrouppb.ConsumerEvent(nil), c.out[:n]...)
 	clear(c.out[:n])
 	c.out, c.bytes = c.out[n:], c.bytes-size
 	if c.bytes <= outboxBytes/2 {
@@ -157,7 +157,7 @@ func (c *memberServer) next() []*datagrouppb.MemberEvent {
 	return events
 }
 
-func (c *memberServer) receive(stream datagrouppb.Streams_ConsumeServer) {
+func (c *consumerServer) receive(stream datagrouppb.Streams_ConsumeServer) {
 	defer c.cancel()
 	for {
 		msg, err := stream.Recv()
@@ -172,17 +172,17 @@ func (c *memberServer) receive(stream datagrouppb.Streams_ConsumeServer) {
 }
 
 // handle applies a request in stream order. Only calls that wait get a goroutine.
-func (c *memberServer) handle(r *datagrouppb.MemberRequest) {
+func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	c.mu.Lock()
-	m := c.members[r.Member]
+	m := c.consumers[r.Consumer]
 	switch {
-	case r.GetJoin() != nil && m == nil && c.members != nil:
-		m = &servedMember{stream: c, id: r.Member, pull: r.GetJoin().Pull}
+	case r.GetJoin() != nil && m == nil && c.consumers != nil:
+		m = &servedConsumer{stream: c, id: r.Consumer, pull: r.GetJoin().Pull}
 		m.joining.Lock()
-		c.members[m.id] = m
+		c.consumers[m.id] = m
 		c.joined.Add(1)
-	case r.GetAction() == datagrouppb.MemberAction_MEMBER_ACTION_FORGET:
-		delete(c.members, r.Member)
+	case r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET:
+		delete(c.consumers, r.Consumer)
 	}
 	joined := m != nil && m.inner != nil
 	c.mu.Unlock()
@@ -190,7 +190,7 @@ func (c *memberServer) handle(r *datagrouppb.MemberRequest) {
 	if joined {
 		m.update(r)
 	}
-	if r.GetAction() == datagrouppb.MemberAction_MEMBER_ACTION_PAUSED {
+	if r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_PAUSED {
 		c.server.mu.Lock()
 		c.paused = true
 		c.server.changed.broadcast()
@@ -199,21 +199,21 @@ func (c *memberServer) handle(r *datagrouppb.MemberRequest) {
 	switch {
 	case r.Call == nil:
 	case m == nil:
-		c.reply(r, &datagrouppb.MemberReply{})
+		c.reply(r, &datagrouppb.ConsumerReply{})
 	default:
 		go m.call(r)
 	}
 }
 
-func (c *memberServer) reply(r *datagrouppb.MemberRequest, reply *datagrouppb.MemberReply) {
+func (c *consumerServer) reply(r *datagrouppb.ConsumerRequest, reply *datagrouppb.ConsumerReply) {
 	if reply.CallId = r.CallId; r.CallId != 0 {
-		c.emit(&datagrouppb.MemberEvent{Event: &datagrouppb.MemberEvent_Reply{Reply: reply}})
+		c.emit(&datagrouppb.ConsumerEvent{Event: &datagrouppb.ConsumerEvent_Reply{Reply: reply}})
 	}
 }
 
-// servedMember is a member of the local Group whose consumer is on another node.
-type servedMember struct {
-	stream *memberServer
+// servedConsumer is a consumer of the local Group whose client is on another node.
+type servedConsumer struct {
+	stream *consumerServer
 	id     uint64
 	pull   bool
 	lost   []kernel.RecordID // only Join writes it
@@ -221,7 +221,7 @@ type servedMember struct {
 	joining sync.Mutex // held until Join has returned
 
 	// stream.mu guards these.
-	inner     Member // nil until it has joined
+	inner     Consumer // nil until it has joined
 	proxy     *kernel.SharedPrefetch
 	credit    int // granted by the client and not delivered
 	given     int // the part of credit that inner has
@@ -229,7 +229,7 @@ type servedMember struct {
 }
 
 // grant gives inner the credit that it should have. The caller holds stream.mu.
-func (m *servedMember) grant() {
+func (m *servedConsumer) grant() {
 	want := m.credit
 	if m.throttled {
 		want = min(want, 0)
@@ -238,7 +238,7 @@ func (m *servedMember) grant() {
 	m.given = want
 }
 
-func (m *servedMember) update(r *datagrouppb.MemberRequest) {
+func (m *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
 	c := m.stream
 	c.mu.Lock()
 	proxy := m.proxy
@@ -268,46 +268,46 @@ func (m *servedMember) update(r *datagrouppb.MemberRequest) {
 }
 
 // call runs the call of r and replies.
-func (m *servedMember) call(r *datagrouppb.MemberRequest) {
-	c, reply := m.stream, &datagrouppb.MemberReply{}
+func (m *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
+	c, reply := m.stream, &datagrouppb.ConsumerReply{}
 	var err error
 	switch call := r.Call.(type) {
-	case *datagrouppb.MemberRequest_Join:
+	case *datagrouppb.ConsumerRequest_Join:
 		err = m.join(call.Join, reply)
-	case *datagrouppb.MemberRequest_Acquire:
+	case *datagrouppb.ConsumerRequest_Acquire:
 		err = m.inner.Acquire(int(call.Acquire), func(batch []kernel.Delivery, ready int64) {
 			reply.Deliveries, reply.Ready = encodeDeliveries(batch), ready
 		})
-	case *datagrouppb.MemberRequest_Commit:
+	case *datagrouppb.ConsumerRequest_Commit:
 		var acks []kernel.Ack
 		for _, a := range call.Commit.GetAcks() {
 			acks = append(acks, kernel.Ack{Outcome: kernel.Outcome(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
 		}
 		err = m.inner.Commit(c.ctx, acks)
-	case *datagrouppb.MemberRequest_Reacquire:
+	case *datagrouppb.ConsumerRequest_Reacquire:
 		reply.Held = m.inner.Reacquire(decodeIDs(call.Reacquire))
-	case *datagrouppb.MemberRequest_Recall:
+	case *datagrouppb.ConsumerRequest_Recall:
 		m.inner.Reacquire(nil) // waits for a delivery in progress
 		c.mu.Lock()
 		m.credit = 0 // that delivery is returned too
 		m.grant()
 		c.mu.Unlock()
-	case *datagrouppb.MemberRequest_Read:
+	case *datagrouppb.ConsumerRequest_Read:
 		for _, id := range decodeIDs(call.Read) {
 			_, err = m.inner.Read(id, func(v *kernel.View) { reply.Deliveries = encodeDeliveries([]kernel.Delivery{{Record: v}}) })
 		}
-	case *datagrouppb.MemberRequest_Action:
+	case *datagrouppb.ConsumerRequest_Action:
 		switch call.Action {
-		case datagrouppb.MemberAction_MEMBER_ACTION_STOP:
+		case datagrouppb.ConsumerAction_CONSUMER_ACTION_STOP:
 			m.inner.Stop()
-		case datagrouppb.MemberAction_MEMBER_ACTION_LEAVE:
+		case datagrouppb.ConsumerAction_CONSUMER_ACTION_LEAVE:
 			m.inner.Leave()
-		case datagrouppb.MemberAction_MEMBER_ACTION_FORGET:
+		case datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET:
 			m.forget()
-		case datagrouppb.MemberAction_MEMBER_ACTION_SHARE_PREFETCH:
+		case datagrouppb.ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH:
 			// The client ignores the second reply.
 			m.inner.SetSharedPrefetch(m.newProxy(), func() int {
-				c.reply(r, &datagrouppb.MemberReply{})
+				c.reply(r, &datagrouppb.ConsumerReply{})
 				return 0
 			})
 		}
@@ -319,7 +319,7 @@ func (m *servedMember) call(r *datagrouppb.MemberRequest) {
 	c.reply(r, reply)
 }
 
-func (m *servedMember) join(msg *datagrouppb.MemberJoin, reply *datagrouppb.MemberReply) error {
+func (m *servedConsumer) join(msg *datagrouppb.ConsumerJoin, reply *datagrouppb.ConsumerReply) error {
 	defer m.joining.Unlock()
 	c, req := m.stream, decodeJoin(msg)
 	if msg.SharedPrefetch {
@@ -336,8 +336,8 @@ func (m *servedMember) join(msg *datagrouppb.MemberJoin, reply *datagrouppb.Memb
 	return nil
 }
 
-// forget abandons the member. It is called once, by whoever removes it from the stream.
-func (m *servedMember) forget() {
+// forget abandons the consumer. It is called once, by whoever removes it from the stream.
+func (m *servedConsumer) forget() {
 	defer m.stream.joined.Done()
 	m.joining.Lock()
 	defer m.joining.Unlock()
@@ -346,13 +346,13 @@ func (m *servedMember) forget() {
 	}
 }
 
-func (m *servedMember) newProxy() *kernel.SharedPrefetch {
+func (m *servedConsumer) newProxy() *kernel.SharedPrefetch {
 	c := m.stream
 	proxy := kernel.NewPrefetchProxy(func(unused, wanted int) {
 		if unused > 0 {
-			c.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_PrefetchUnused{PrefetchUnused: uint32(unused)}})
+			c.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_PrefetchUnused{PrefetchUnused: uint32(unused)}})
 		} else {
-			c.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)}})
+			c.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)}})
 		}
 	})
 	c.mu.Lock()
@@ -362,26 +362,26 @@ func (m *servedMember) newProxy() *kernel.SharedPrefetch {
 }
 
 // Deliver implements kernel.Receiver.
-func (m *servedMember) Deliver(batch []kernel.Delivery) {
+func (m *servedConsumer) Deliver(batch []kernel.Delivery) {
 	c, msg := m.stream, encodeDeliveries(batch)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m.credit -= len(batch)
 	m.given -= len(batch)
-	c.emitLocked(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_Deliveries{Deliveries: msg}})
+	c.emitLocked(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Deliveries{Deliveries: msg}})
 	m.throttle()
 }
 
 // Admit implements kernel.FlowController.
-func (m *servedMember) Admit(int, int) bool {
+func (m *servedConsumer) Admit(int, int) bool {
 	m.stream.mu.Lock()
 	defer m.stream.mu.Unlock()
 	return m.pull || !m.throttle()
 }
 
-// throttle withdraws the member's credit if the stream is behind, and reports that. The caller
+// throttle withdraws the consumer's credit if the stream is behind, and reports that. The caller
 // holds stream.mu.
-func (m *servedMember) throttle() bool {
+func (m *servedConsumer) throttle() bool {
 	c := m.stream
 	if c.bytes < outboxBytes {
 		return false
@@ -395,28 +395,30 @@ func (m *servedMember) throttle() bool {
 }
 
 // Ended implements kernel.Receiver.
-func (m *servedMember) Ended(reason error) {
-	m.stream.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_Ended{Ended: kernelpb.NewError(reason)}})
+func (m *servedConsumer) Ended(reason error) {
+	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Ended{Ended: kernelpb.NewError(reason)}})
 }
 
 // Holding implements kernel.Holder. Leaders use JoinRequest.Held instead.
-func (m *servedMember) Holding() []kernel.RecordID { return nil }
+func (m *servedConsumer) Holding() []kernel.RecordID { return nil }
 
 // Lost implements kernel.Holder.
-func (m *servedMember) Lost(records []kernel.RecordID) { m.lost = append(m.lost, records...) }
+func (m *servedConsumer) Lost(records []kernel.RecordID) { m.lost = append(m.lost, records...) }
 
 // Bound implements kernel.QoS2Receiver.
-func (m *servedMember) Bound(ids []uint16, err error) { m.outcome(datagrouppb.QoS2Call_BIND, ids, err) }
+func (m *servedConsumer) Bound(ids []uint16, err error) {
+	m.outcome(datagrouppb.QoS2Call_BIND, ids, err)
+}
 
 // Received implements kernel.QoS2Receiver.
-func (m *servedMember) Received(ids []uint16, err error) {
+func (m *servedConsumer) Received(ids []uint16, err error) {
 	m.outcome(datagrouppb.QoS2Call_ACCEPT, ids, err)
 }
 
-func (m *servedMember) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
+func (m *servedConsumer) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
 	msg := &datagrouppb.QoS2Outcome{Kind: kind, Error: kernelpb.NewError(err)}
 	for _, id := range ids {
 		msg.PacketIds = append(msg.PacketIds, uint32(id))
 	}
-	m.stream.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_Qos2{Qos2: msg}})
+	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Qos2{Qos2: msg}})
 }
