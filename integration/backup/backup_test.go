@@ -86,7 +86,7 @@ func TestCorruptBackup(t *testing.T) {
 			}
 		}
 	}
-	for _, folder := range []string{".", "wal", "catalog", "placement-1/checkpoints", "placement-1/segments", "placement-1/keys"} {
+	for _, folder := range []string{".", "wal", "catalog", "group-1/checkpoints", "group-1/segments", "group-1/keys"} {
 		if !folders[folder] {
 			t.Errorf("the backup has nothing in %s", folder)
 		}

@@ -181,7 +181,7 @@ func TestCorruptCheckpoints(t *testing.T) {
 // checkpoints lists the checkpoint files of a node's data group.
 func checkpoints(t *testing.T, n *harness.Node) []string {
 	t.Helper()
-	return slices.DeleteFunc(files(t, n, ".ckpt"), func(name string) bool { return !strings.Contains(name, "placement-") })
+	return slices.DeleteFunc(files(t, n, ".ckpt"), func(name string) bool { return !strings.Contains(name, "group-") })
 }
 
 // A node with corruption in the middle of its WAL rejoins automatically and never leads

@@ -83,7 +83,7 @@ func produceUntilFlushed(t *testing.T, b *harness.Broker, topic string) (count i
 			must(t, c.ProduceSync(context.Background(), &kgo.Record{Value: numbered(count, true)}).FirstErr())
 			count++
 		}
-		if list, err := filepath.Glob(filepath.Join(b.Dir, "placement-1", "segments", "*.seg")); err != nil || len(list) > 0 {
+		if list, err := filepath.Glob(filepath.Join(b.Dir, "group-1", "segments", "*.seg")); err != nil || len(list) > 0 {
 			must(t, err)
 			return count
 		}

@@ -27,7 +27,7 @@ func corruptLog(t *testing.T) (b *harness.Broker, count int) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
-	segment := files(t, b, "placement-1/segments/*.seg")[0]
+	segment := files(t, b, "group-1/segments/*.seg")[0]
 	for _, i := range lost {
 		flipAt(t, segment, string(numbered(i, false)))
 	}

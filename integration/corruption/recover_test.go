@@ -174,14 +174,14 @@ func TestRecoverKVState(t *testing.T) {
 	harness.WaitToken(t, c.Publish("kept", 1, true, strings.Repeat("retained ", 100)))
 	produceUntilFlushed(t, b, "log")
 	harness.Wait(t, harness.Timeout, "a checkpoint", func() bool {
-		list, err := filepath.Glob(filepath.Join(b.Dir, "placement-1", "checkpoints", "*.ckpt"))
+		list, err := filepath.Glob(filepath.Join(b.Dir, "group-1", "checkpoints", "*.ckpt"))
 		must(t, err)
 		return len(list) > 0
 	})
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
-	list := files(t, b, "placement-1/keys/*")
+	list := files(t, b, "group-1/keys/*")
 	for _, name := range list {
 		flip(t, name, -1)
 	}

@@ -27,7 +27,7 @@ func TestScrub(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, b.Output())
 	}
-	segment := files(t, b, "placement-1/segments/*.seg")[0]
+	segment := files(t, b, "group-1/segments/*.seg")[0]
 	for _, i := range lost {
 		flipAt(t, segment, string(numbered(i, false)))
 	}

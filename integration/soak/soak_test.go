@@ -52,7 +52,7 @@ func resources(t *testing.T, b *harness.Broker) []*resource {
 	return []*resource{
 		{name: "wal/ MiB", read: disk("wal"), level: peak, slack: 65}, // one file
 		{name: "kv/ MiB", read: disk("kv"), level: low, slack: 12},
-		{name: "placement-1/ MiB", read: disk("placement-1"), level: low, slack: 12},
+		{name: "group-1/ MiB", read: disk("group-1"), level: low, slack: 12},
 		{name: "catalog/ MiB", read: disk("catalog"), level: low, slack: 0.5},
 		{name: "heap MiB", read: gauge("go_memstats_heap_alloc_bytes", mib), level: low, slack: 8},
 		{name: "resident MiB", read: gauge("process_resident_memory_bytes", mib), level: low, slack: 32},

@@ -220,7 +220,7 @@ func TestRecoverCheckpoints(t *testing.T) {
 		t.Run(fmt.Sprintf("all=%v", all), func(t *testing.T) {
 			const count = 4000
 			dir := recoverable(t, count)
-			list := files(t, filepath.Join(dir, "placement-1", "checkpoints"), ".ckpt")
+			list := files(t, filepath.Join(dir, "group-1", "checkpoints"), ".ckpt")
 			if len(list) != 2 {
 				t.Fatalf("%d checkpoints", len(list))
 			}
@@ -256,7 +256,7 @@ func TestRecoverSegment(t *testing.T) {
 	slow.Skip(t)
 	const count = 4000
 	dir := recoverable(t, count)
-	list := files(t, filepath.Join(dir, "placement-1", "segments"), ".seg")
+	list := files(t, filepath.Join(dir, "group-1", "segments"), ".seg")
 	if err := os.Remove(list[0]); err != nil {
 		t.Fatal(err)
 	}

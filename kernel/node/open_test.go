@@ -44,7 +44,7 @@ func TestRejoinInterrupted(t *testing.T) {
 		if err := datadir.Unused(disk, ""); err != nil {
 			t.Fatalf("step %d: %v", step, err)
 		}
-		for _, name := range []string{"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "placement-1/checkpoints/1.ckpt", "placement-1/segments/1.seg", datadir.RejoinName} {
+		for _, name := range []string{"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "group-1/checkpoints/1.ckpt", "group-1/segments/1.seg", datadir.RejoinName} {
 			if _, err := disk.Size(filepath.Join(r.Aside, name)); err != nil {
 				t.Errorf("step %d: %v", step, err)
 			}
@@ -105,7 +105,7 @@ func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identit
 	if err := datadir.WriteIdentity(fsys, "", old); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "placement-1/checkpoints/1.ckpt", "placement-1/segments/1.seg"} {
+	for _, name := range []string{"wal/1.wal", "wal/2.wal", "catalog/1.ckpt", "group-1/checkpoints/1.ckpt", "group-1/segments/1.seg"} {
 		if err := fsys.MkdirAll(filepath.Dir(name)); err != nil {
 			t.Fatal(err)
 		}

@@ -80,7 +80,7 @@ func checkDataDir(dir string) error {
 	}
 	for _, e := range entries {
 		switch e.Name() {
-		case "node.json", "wal", "catalog", "placement-1", "kv":
+		case "node.json", "wal", "catalog", "group-1", "kv":
 			return nil
 		}
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	groupDirPrefix = "placement-"
+	groupDirPrefix = "group-"
 	// dropSuffix follows a group's directory name in the file that marks a deletion in progress.
 	dropSuffix = ".drop"
 )
