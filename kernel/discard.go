@@ -13,7 +13,7 @@ import (
 )
 
 // DiscardReason says why a message was discarded. To add a reason, add a
-// constant, a row in discardReasons and a row in docs/metrics.md.
+// constant, a row in discardReasons and a row in docs/reference/metrics.md.
 type DiscardReason uint8
 
 // The reasons. A message that is dead-lettered is not discarded.

@@ -42,7 +42,7 @@ func TestDiscardWarningsAreRateLimited(t *testing.T) {
 }
 
 func TestDiscardReasonsAreDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../docs/metrics.md")
+	doc, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestDiscardReasonsAreDocumented(t *testing.T) {
 			row = "| `" + r.label + "` | no |"
 		}
 		if !strings.Contains(string(doc), row) {
-			t.Errorf("reason %d: docs/metrics.md lacks the row %q", i, row)
+			t.Errorf("reason %d: docs/reference/metrics.md lacks the row %q", i, row)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // The expected behavior is that of the rabbitmq_delayed_message_exchange plugin, except
-// where docs/amqp.md lists a difference.
+// where docs/reference/amqp.md lists a difference.
 
 // delayedQueue declares a delayed exchange and a queue that is bound to it.
 func delayedQueue(t testing.TB, ch *amqp.Channel, kind, key string, args amqp.Table) (exchange, queue string) {

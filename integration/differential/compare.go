@@ -1,10 +1,10 @@
 // Package differential runs seeded random sequences of AMQP operations against
 // Trivium and RabbitMQ and compares what the clients see. Run it with
-// `make test-differential`; docs/testing.md lists the settings.
+// `make test-differential`; docs/internals/testing.md lists the settings.
 //
 // To cover a new feature, add a row to operations (operations.go) or to settings
 // (generator.go). An intended difference is excluded in exclusions.go and listed
-// in docs/amqp.md.
+// in docs/reference/amqp.md.
 package differential
 
 import (

@@ -6,7 +6,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// This file keeps sequences away from the differences that docs/amqp.md lists under
+// This file keeps sequences away from the differences that docs/reference/amqp.md lists under
 // "Differences from RabbitMQ 4.2". Each comment says what RabbitMQ does.
 
 func rejectsPublishes(settings amqp.Table) bool {

@@ -15,7 +15,7 @@ import (
 // marks the cases in which kfake departs from the Apache Kafka broker.
 var knownDifferences = []difference{
 	differs(`.*ErrorMessage = .*`, "error messages are free text"),
-	differs(`ApiVersions/.*: (ApiKeys\[\d+\]( = <absent>|\.M..Version =)|\w+Features).*`, "the supported APIs and features are those of docs/kafka.md"),
+	differs(`ApiVersions/.*: (ApiKeys\[\d+\]( = <absent>|\.M..Version =)|\w+Features).*`, "the supported APIs and features are those of docs/reference/kafka.md"),
 	differs(`ApiVersions/invalid software name: (ErrorCode = 0|ApiKeys).*`, "the client's software name is not used, so it is not validated"),
 	differs(`.*Brokers\[\].Rack = null, .*`, "nodes have no rack"),
 	differs(`(DescribeCluster|Metadata)/.*: (Cluster)?AuthorizedOperations = 5376, kfake 8184`, "the cluster can be described, but not altered"),

@@ -169,17 +169,17 @@ func hasData(prometheus, query string) error {
 	return fmt.Errorf("no data for %s %s", query, reply.Error)
 }
 
-// checkDocumented checks that docs/metrics.md names every per-object metric.
+// checkDocumented checks that docs/reference/metrics.md names every per-object metric.
 func checkDocumented(t *testing.T, address string) {
 	resp, err := http.Get("http://prometheus:secret@" + address + "/metrics/per-object")
 	harness.Must(t, err)
 	defer resp.Body.Close()
 	page, err := io.ReadAll(resp.Body)
 	harness.Must(t, err)
-	doc := read(t, "../../docs/metrics.md")
+	doc := read(t, "../../docs/reference/metrics.md")
 	for _, m := range regexp.MustCompile(`# TYPE (\w+)`).FindAllSubmatch(page, -1) {
 		if !strings.Contains(doc, "`"+string(m[1])+"`") {
-			t.Errorf("docs/metrics.md does not describe %s", m[1])
+			t.Errorf("docs/reference/metrics.md does not describe %s", m[1])
 		}
 	}
 }

@@ -214,7 +214,7 @@ func TestNotSupported(t *testing.T) {
 	}
 }
 
-// docs/properties.md, from AMQP to MQTT and back.
+// docs/reference/properties.md, from AMQP to MQTT and back.
 func TestAcrossAMQP(t *testing.T) {
 	queue, topic := name("queue"), name("dev")
 	_, ch := shared.DialAMQP(t)

@@ -204,7 +204,7 @@ func TestRetainedProperties(t *testing.T) {
 	})
 }
 
-// docs/properties.md: a publish over AMQP with x-mqtt-retain is retained.
+// docs/reference/properties.md: a publish over AMQP with x-mqtt-retain is retained.
 func TestRetainedOverAMQP(t *testing.T) {
 	base := name("amqp")
 	_, ch := shared.DialAMQP(t)

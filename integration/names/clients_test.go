@@ -1,5 +1,5 @@
 // Package names tests names and identities that AMQP, MQTT and Kafka share, with
-// real clients against the binary. The rules are in docs/access.md.
+// real clients against the binary. The rules are in docs/reference/access.md.
 package names
 
 import (

@@ -2,7 +2,7 @@
 //
 // Both are key-value state of the tenant's home group. The leader of that group coordinates the
 // tenant's consumer groups and calls the methods that take an Epoch. The other methods work on
-// any node. None checks permissions. docs/formats/kv.md describes the keys.
+// any node. None checks permissions. docs/internals/formats/kv.md describes the keys.
 package consumergroup
 
 import (

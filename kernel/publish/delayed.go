@@ -19,7 +19,7 @@ import (
 //
 // A level is trimmed once its messages are stored in the next level or in their
 // queues. Its start offset is the only progress state, and a crash before the trim
-// repeats those messages. See docs/formats/delayed.md.
+// repeats those messages. See docs/internals/formats/delayed.md.
 
 const (
 	// headerDelayed is the first header of a waiting message and holds its delayEnvelope.

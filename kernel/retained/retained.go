@@ -2,7 +2,7 @@
 //
 // They are key-value state of their tenant's home group, written with the publish, so each topic
 // has the value of its last publish in log order. The group's leader indexes them, enforces their
-// limits and deletes those that expire. Any node can read them. docs/formats/retained.md describes
+// limits and deletes those that expire. Any node can read them. docs/internals/formats/retained.md describes
 // the encoding.
 package retained
 

@@ -1,7 +1,7 @@
 // Package session implements MQTT sessions.
 //
 // A session is a record in the key-value state of its tenant's home group; see
-// docs/formats/session.md. A manager at that group's leader changes it, makes the catalog
+// docs/internals/formats/session.md. A manager at that group's leader changes it, makes the catalog
 // changes for its subscriptions, and publishes its will and presence events. A new leader
 // reads sessions by key, so clients do not notice a failover.
 //

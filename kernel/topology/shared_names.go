@@ -19,7 +19,7 @@ import (
 //     read the plain topic. Stored subscriptions with that permission read a
 //     kernel.Linked topic, the others a kernel.Filter topic.
 //
-// See "Names shared between protocols" in docs/access.md.
+// See "Names shared between protocols" in docs/reference/access.md.
 
 // Sender implements routing.Sender with a user's permissions. The zero value allows nothing.
 type Sender struct {

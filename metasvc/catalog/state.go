@@ -3,7 +3,7 @@
 // no I/O.
 //
 // A State is an immutable snapshot. Commands turn one State into the next.
-// docs/formats/catalog.md describes their encoding.
+// docs/internals/formats/catalog.md describes their encoding.
 package catalog
 
 import (

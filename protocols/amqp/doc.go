@@ -8,5 +8,5 @@
 // to the outbox one whole message at a time, so the frames of different messages never
 // interleave.
 //
-// docs/amqp.md is the support matrix.
+// docs/reference/amqp.md is the support matrix.
 package amqp

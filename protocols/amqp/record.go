@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// docs/properties.md specifies how message properties map to record headers.
+// docs/reference/properties.md specifies how message properties map to record headers.
 
 const (
 	headerCC          = "CC"

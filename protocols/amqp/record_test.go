@@ -66,7 +66,7 @@ func headers(pairs ...string) []kernel.Header {
 	return hs
 }
 
-// The AMQP column of docs/properties.md, for records of all origins.
+// The AMQP column of docs/reference/properties.md, for records of all origins.
 func TestDeliveredRecords(t *testing.T) {
 	value := []byte("v")
 	for _, tc := range []struct {

@@ -1,5 +1,5 @@
 // Package kafka is the Kafka front-end. It has one numbered file per API key;
-// docs/kafka.md lists the same APIs as a table.
+// docs/reference/kafka.md lists the same APIs as a table.
 //
 // Metadata names the leader of each topic's data group. Any node serves Produce, Fetch and the
 // admin requests, so stale metadata only costs a network hop. Share consumers need the topic's

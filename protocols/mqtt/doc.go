@@ -1,4 +1,4 @@
-// Package mqtt is the MQTT 3.1, 3.1.1 and 5.0 front-end. docs/mqtt.md lists the supported
+// Package mqtt is the MQTT 3.1, 3.1.1 and 5.0 front-end. docs/reference/mqtt.md lists the supported
 // features and error codes. Section numbers in comments refer to the MQTT 5.0
 // specification.
 //

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// message is a record decoded for delivery (docs/properties.md). It is reused for each
+// message is a record decoded for delivery (docs/reference/properties.md). It is reused for each
 // record, and its slices alias the record or its own buffers.
 type message struct {
 	v5       bool

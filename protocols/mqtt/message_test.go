@@ -77,7 +77,7 @@ func packetOf(t testing.TB, b []byte) (first byte, body []byte) {
 	}
 }
 
-// TestRecordToMessage checks the table in docs/properties.md from a subscriber's side.
+// TestRecordToMessage checks the table in docs/reference/properties.md from a subscriber's side.
 func TestRecordToMessage(t *testing.T) {
 	cases := []struct {
 		name    string
@@ -135,7 +135,7 @@ func TestRecordToMessage(t *testing.T) {
 	}
 }
 
-// TestMessageToRecord checks that a publish is stored as docs/properties.md describes and
+// TestMessageToRecord checks that a publish is stored as docs/reference/properties.md describes and
 // reaches a subscriber unchanged.
 func TestMessageToRecord(t *testing.T) {
 	user := func(kv ...string) (p []byte) {

@@ -16,7 +16,7 @@ var (
 	empty     = []byte{}
 )
 
-// inbound converts publishes to records (docs/properties.md). It is reused for each
+// inbound converts publishes to records (docs/reference/properties.md). It is reused for each
 // publish, and the record aliases the packet.
 type inbound struct {
 	now    int64 // time of the last read, in Unix milliseconds

@@ -1,6 +1,6 @@
 // Package checkpoint stores the checkpoints of one Raft group. Each file holds the
 // complete state of a state machine at one log index, with that index, its term and the
-// cluster configuration (docs/formats/checkpoint.md).
+// cluster configuration (docs/internals/formats/checkpoint.md).
 //
 // A file is written under a temporary name, synced and renamed, and its directory is
 // synced, so a checkpoint is either complete or absent. The newest two are kept. A file

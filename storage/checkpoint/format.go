@@ -7,7 +7,7 @@ import (
 	"hash/crc32"
 )
 
-// The layout of a file is in docs/formats/checkpoint.md. All integers are
+// The layout of a file is in docs/internals/formats/checkpoint.md. All integers are
 // little-endian.
 const (
 	magic      = "TRVC"

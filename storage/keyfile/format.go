@@ -1,5 +1,5 @@
 // Package keyfile reads and writes the files that hold a data group's KV state at a
-// checkpoint (docs/formats/checkpoint.md). A base file has all keys; a delta has those
+// checkpoint (docs/internals/formats/checkpoint.md). A base file has all keys; a delta has those
 // written or deleted since the previous file. In a chain of files, the last one that
 // contains a key wins. Entries are sorted by key, so a chain can be merged with little
 // memory.

@@ -1,5 +1,5 @@
 // Package kv stores a node's large KV state (retained messages, sessions, offsets,
-// producers) in a Badger database, to keep it out of memory (docs/formats/kv.md).
+// producers) in a Badger database, to keep it out of memory (docs/internals/formats/kv.md).
 //
 // A store always starts empty and is rebuilt from the checkpoint and the log, which have
 // checksums. Each key records the log index of its last write, and an older index never

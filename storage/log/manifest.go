@@ -41,7 +41,7 @@ type Manifest struct {
 // RunID identifies the run of a partition in a segment.
 type RunID struct{ Segment, Partition uint64 }
 
-// Append appends the encoded manifest to dst (docs/formats/segment.md).
+// Append appends the encoded manifest to dst (docs/internals/formats/segment.md).
 func (m *Manifest) Append(dst []byte) []byte {
 	dst = append(dst, ManifestVersion)
 	dst = binary.BigEndian.AppendUint64(dst, m.Index)

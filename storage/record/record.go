@@ -1,6 +1,6 @@
 // Package record reads and writes Kafka's RecordBatch version 2, which is
 // Trivium's record format on disk, in the log and on the wire to Kafka
-// clients (docs/formats/record.md; Kafka protocol guide "Record Batch",
+// clients (docs/internals/formats/record.md; Kafka protocol guide "Record Batch",
 // KIP-98, KIP-32).
 //
 // The package is pure: no I/O, no clock, no goroutines. Functions never keep

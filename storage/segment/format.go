@@ -1,5 +1,5 @@
 // Package segment reads and writes segment files, which hold the flushed records of a
-// data group, grouped by partition (docs/formats/segment.md).
+// data group, grouped by partition (docs/internals/formats/segment.md).
 //
 //	header | batches | index pages of each run | run table | footer
 //

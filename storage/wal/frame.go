@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 )
 
-// The layout is in docs/formats/wal.md. All integers are little-endian.
+// The layout is in docs/internals/formats/wal.md. All integers are little-endian.
 const (
 	fileMagic      = "TRVW"
 	fileVersion    = 1

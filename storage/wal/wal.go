@@ -1,5 +1,5 @@
 // Package wal is the node's write-ahead log: one sequence of files that holds the log
-// entries, terms and votes of every Raft group of the node (docs/formats/wal.md).
+// entries, terms and votes of every Raft group of the node (docs/internals/formats/wal.md).
 //
 // There is no writer goroutine. The first caller to find the log idle becomes the writer
 // and also writes the requests that others queue meanwhile, with one pwritev and one

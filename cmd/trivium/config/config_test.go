@@ -295,9 +295,9 @@ func TestSizeAndDurationValidation(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "rewrite docs/configuration.md")
+var update = flag.Bool("update", false, "rewrite docs/reference/configuration.md")
 
-// TestReferenceIsCurrent checks that docs/configuration.md matches the declared settings.
+// TestReferenceIsCurrent checks that docs/reference/configuration.md matches the declared settings.
 func TestReferenceIsCurrent(t *testing.T) {
 	path := filepath.Join("..", "..", "..", "docs", "configuration.md")
 	if *update {

@@ -19,5 +19,5 @@
 //
 // Seeded tests step the same code on package raftsim. An in-memory group uses a log that
 // commits immediately, and moves a large backlog to scratch files (volatile.go).
-// docs/formats/entry.md describes the log entries.
+// docs/internals/formats/entry.md describes the log entries.
 package store

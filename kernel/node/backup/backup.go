@@ -1,4 +1,4 @@
-// Package backup writes online backups and restores them; see docs/formats/backup.md.
+// Package backup writes online backups and restores them; see docs/internals/formats/backup.md.
 package backup
 
 import (

@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// The manifest of a backup: docs/formats/backup.md. It is written last.
+// The manifest of a backup: docs/internals/formats/backup.md. It is written last.
 const (
 	manifestName   = "backup.json"
 	manifestFormat = 1

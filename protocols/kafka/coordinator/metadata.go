@@ -10,7 +10,7 @@ import (
 )
 
 // Group metadata is the last stable or empty generation with its assignments, persisted for
-// later coordinators. docs/formats/kv.md describes the format:
+// later coordinators. docs/internals/formats/kv.md describes the format:
 //
 //	version, generation, protocol type, protocol, leader, member count, and per member:
 //	ID, instance ID, client ID, host, session and rebalance timeout (ms),

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// An entry is one command of the log: docs/formats/entry.md. It is a header
+// An entry is one command of the log: docs/internals/formats/entry.md. It is a header
 // and any number of sections, each a kind byte and its content.
 const (
 	entryVersion = 1

@@ -15,7 +15,7 @@ import (
 )
 
 // Commands: the first byte of a command section's body. Their fields are in
-// docs/formats/entry.md.
+// docs/internals/formats/entry.md.
 const (
 	cmdBarrier          = 1 // no effect; marks all earlier entries as applied
 	cmdCreatePartitions = 2

@@ -9,6 +9,6 @@
 //   - The [Completer] writes KV state and answers the proposal.
 //
 // At a flush command the [Machine] copies its tables into a [Snapshot], which package
-// snapshot writes in the background. docs/formats/entry.md describes the commands and the
+// snapshot writes in the background. docs/internals/formats/entry.md describes the commands and the
 // encoded tables.
 package fsm

@@ -6,5 +6,5 @@
 // so all replicas write the same segment files. It reaches the state machine only through
 // [Machine].
 //
-// docs/formats/entry.md describes the payload.
+// docs/internals/formats/entry.md describes the payload.
 package snapshot
