@@ -103,7 +103,8 @@ func AddDeath(list []Death, d Death) []Death {
 	out[0] = d
 	size, n := 0, 0
 	for n < min(len(out), MaxDeaths) {
-		if size += out[n].size(); size > MaxDeathBytes && n > 0 {
+		size += out[n].size()
+		if size > MaxDeathBytes && n > 0 {
 			break
 		}
 		n++

@@ -51,7 +51,9 @@ func (w *BatchWriter) Append(v *View) bool {
 		}
 	}
 	if w.builder.Count() == 0 {
-		w.base, w.timestamp, w.attributes = v.Offset, v.Timestamp, attributes
+		w.base = v.Offset
+		w.timestamp = v.Timestamp
+		w.attributes = attributes
 		w.builder.SetAttributes(attributes)
 	}
 	w.builder.AppendView(v, int32(v.Offset-w.base))

@@ -140,13 +140,15 @@ func (s *TopicSetting) canonical(value string) (string, error) {
 	items := []string{v}
 	switch s.Type {
 	case BoolSetting:
-		if items[0] = strings.ToLower(v); items[0] != "true" && items[0] != "false" {
+		items[0] = strings.ToLower(v)
+		if items[0] != "true" && items[0] != "false" {
 			return invalid("true or false")
 		}
 	case Int32Setting, Int64Setting:
 		limit := s.max
 		if limit == 0 {
-			if limit = math.MaxInt64; s.Type == Int32Setting {
+			limit = math.MaxInt64
+			if s.Type == Int32Setting {
 				limit = math.MaxInt32
 			}
 		}
@@ -160,7 +162,8 @@ func (s *TopicSetting) canonical(value string) (string, error) {
 		if err != nil || math.IsNaN(f) || f < 0 || f > 1 {
 			return invalid("a number from 0 to 1")
 		}
-		if items[0] = strconv.FormatFloat(math.Abs(f), 'f', -1, 64); f == 0 || f == 1 {
+		items[0] = strconv.FormatFloat(math.Abs(f), 'f', -1, 64)
+		if f == 0 || f == 1 {
 			items[0] += ".0" // as Java prints a double
 		}
 	case ListSetting:
@@ -180,7 +183,8 @@ func (s *TopicSetting) canonical(value string) (string, error) {
 // splitList returns the distinct items of a list value, in order.
 func splitList(value string) (items []string) {
 	for item := range strings.SplitSeq(value, ",") {
-		if item = strings.TrimSpace(item); item != "" && !slices.Contains(items, item) {
+		item = strings.TrimSpace(item)
+		if item != "" && !slices.Contains(items, item) {
 			items = append(items, item)
 		}
 	}
@@ -328,7 +332,8 @@ func (t *Topic) Configure(next TopicConfig) {
 		r.Age, r.Delete = age.Age, age.Delete
 	}
 	if changed(RetentionBytes) {
-		if r.Bytes = 0; next.Int(RetentionBytes) >= 0 {
+		r.Bytes = 0
+		if next.Int(RetentionBytes) >= 0 {
 			r.Bytes = max(next.Int(RetentionBytes), RetainNoBytes)
 		}
 	}

@@ -299,7 +299,9 @@ func (c *Catalog) Ready() error {
 func (c *Catalog) WaitReady(ctx context.Context) error {
 	for {
 		c.mu.Lock()
-		leads, failed, leadChanged := c.lead.Leader, c.failed, c.leadChanged
+		leads := c.lead.Leader
+		failed := c.failed
+		leadChanged := c.leadChanged
 		c.mu.Unlock()
 		switch {
 		case failed != nil:

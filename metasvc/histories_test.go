@@ -105,7 +105,10 @@ func (n *simNode) crash() {
 	if n.left == nil {
 		n.left = n.disk.CrashClone(n.s.rng)
 	}
-	n.disk, n.left, n.c, n.log = n.left, nil, nil, nil
+	n.disk = n.left
+	n.left = nil
+	n.c = nil
+	n.log = nil
 }
 
 // alive crashes the node after a power loss, may restart it, and reports whether it is
@@ -276,7 +279,8 @@ func (s *simulation) settleDown() {
 		}
 		revisions[a.got.res.Revision] = true
 		for id := range a.count {
-			if id += a.got.res.Producers; taken[id] {
+			id += a.got.res.Producers
+			if taken[id] {
 				s.failf("producer ID %d was allocated twice", id)
 			} else {
 				taken[id] = true
@@ -298,7 +302,8 @@ func newSimulation(seed int64) *simulation {
 
 func (s *simulation) run() error {
 	for range 1000 {
-		if s.act(); s.err != nil {
+		s.act()
+		if s.err != nil {
 			return s.err
 		}
 	}
@@ -346,7 +351,10 @@ func TestCatalogHistories(t *testing.T) {
 				t.Fatalf("seed %d is not deterministic", seed)
 			}
 		}
-		confirmed, unknown, refused, installs = confirmed+s.confirmed, unknown+s.unknown, refused+s.refused, installs+s.net.Installs
+		confirmed = confirmed + s.confirmed
+		unknown = unknown + s.unknown
+		refused = refused + s.refused
+		installs = installs + s.net.Installs
 	}
 	t.Logf("%d confirmed, %d unknown, %d refused, %d checkpoints sent", confirmed, unknown, refused, installs)
 	if n >= 300 && (confirmed < 5*int(n) || unknown < int(n)/20 || refused < int(n)/20 || installs < int(n)/20) {

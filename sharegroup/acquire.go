@@ -65,7 +65,8 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	for n > 0 && o.returned > 0 {
 		p, i := o.lowestBack()
 		var took bool
-		if dst, took = w.takeBack(dst, h, p, i, deadline); took {
+		dst, took = w.takeBack(dst, h, p, i, deadline)
+		if took {
 			n--
 		}
 	}
@@ -193,7 +194,9 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 	if first < o.redeliverBelow {
 		run.Last, run.Redelivered = min(last, o.redeliverBelow-1), true
 		dst = pushRun(dst, run)
-		run.First, run.Last, run.Redelivered = run.Last+1, last, false
+		run.First = run.Last + 1
+		run.Last = last
+		run.Redelivered = false
 	}
 	if run.First <= last {
 		dst = pushRun(dst, run)

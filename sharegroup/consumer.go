@@ -71,7 +71,8 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		return 0, ErrExclusive
 	}
 	for {
-		if g.lastID++; g.lastID == 0 {
+		g.lastID++
+		if g.lastID == 0 {
 			continue
 		}
 		if _, taken := g.byID[g.lastID]; !taken {

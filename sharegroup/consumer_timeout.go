@@ -44,7 +44,8 @@ func (g *Group) Overdue(now int64) (overdue []ConsumerID) {
 			}
 			oldest := o.oldestAcquisition(h)
 			i := sort.Search(len(o.samples), func(i int) bool { return o.samples[i].acquisition >= oldest })
-			if needed = min(needed, i); now-o.samples[i].at >= timeout {
+			needed = min(needed, i)
+			if now-o.samples[i].at >= timeout {
 				overdue = append(overdue, id)
 			}
 		}

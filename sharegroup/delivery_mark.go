@@ -43,7 +43,9 @@ const (
 
 // reserved initializes the reservation from the logged mark.
 func (o *inFlight) reserved(w *Window) {
-	o.logged, o.lowered, o.base = w.deliveryMark, w.lowered, w.deliveryMark
+	o.logged = w.deliveryMark
+	o.lowered = w.lowered
+	o.base = w.deliveryMark
 	o.waiting = noneWaiting
 }
 
@@ -95,7 +97,9 @@ func (w *Window) Exact() {
 		return
 	}
 	o.pace = pace{}
-	o.waiting, o.wanted, o.lower = noneWaiting, 0, true
+	o.waiting = noneWaiting
+	o.wanted = 0
+	o.lower = true
 	if o.ranked != nil {
 		o.ranked.cancelWaits()
 	}
@@ -199,7 +203,8 @@ func (o *inFlight) pause(now int64) {
 		o.streak, o.margin = 0, 0
 		return
 	}
-	if o.streak += 1 + run/heavy; o.streak > maxStreak {
+	o.streak += 1 + run/heavy
+	if o.streak > maxStreak {
 		o.margin = min(max(2*o.margin, 2*run, firstStep), int64(o.policy.ReadAhead))
 	}
 }

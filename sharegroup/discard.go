@@ -53,7 +53,8 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 		o.dequeued = 0
 	}
 	n = w.purgeBack(below) + o.removeRanked(below, MaxOffset, w.archiveRange)
-	if below = min(below, o.end); o.next < below {
+	below = min(below, o.end)
+	if o.next < below {
 		unread := o.unread()
 		w.archive(o.next, below-1) // including settled offsets and holes
 		if o.closing.spans > 0 {
@@ -89,7 +90,8 @@ func (w *Window) purgeBack(below int64) (n int64) {
 		}
 		n += int64(bits.OnesCount32(mine))
 		o.returned -= bits.OnesCount32(mine)
-		if p.back &^= mine; p.back == 0 {
+		p.back &^= mine
+		if p.back == 0 {
 			o.backs.pop()
 			p.queued = false
 		}
@@ -176,7 +178,8 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 		to := min(o.next+most-n, o.gap, below)
 		w.evictUnread(o.next, to-1, why)
 		n += to - o.next
-		if o.next = to; to == o.gap {
+		o.next = to
+		if to == o.gap {
 			w.advance()
 		}
 	}

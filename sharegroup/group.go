@@ -62,7 +62,9 @@ func (g *Group) Unlead(partition int32) {
 	g.windows = slices.Delete(g.windows, i, i+1)
 	g.ready = slices.DeleteFunc(g.ready, same)
 	g.dirties = slices.DeleteFunc(g.dirties, same)
-	w.host, w.runnable, w.dirty = nil, false, false
+	w.host = nil
+	w.runnable = false
+	w.dirty = false
 }
 
 func (g *Group) index(partition int32) (int, bool) {

@@ -270,7 +270,8 @@ func TestReservationAdaptsToRate(t *testing.T) {
 		}
 	}
 	for i := range maxStreak {
-		if one(every); w.Ahead() {
+		one(every)
+		if w.Ahead() {
 			t.Fatalf("window reserved ahead after only %d waits", i)
 		}
 	}
@@ -285,11 +286,13 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	for range 1000 {
 		one(every)
 	}
-	if w.Decay(now); w.Pending() {
+	w.Decay(now)
+	if w.Pending() {
 		t.Fatal("Decay lowered the delivery mark under load")
 	}
 	now += int64(1e9)
-	if w.Decay(now); !w.Take(&s) || s.DeliveryMark != w.o.delivered || w.Ahead() {
+	w.Decay(now)
+	if !w.Take(&s) || s.DeliveryMark != w.o.delivered || w.Ahead() {
 		t.Fatalf("delivery mark of an idle group = %d, want %d", s.DeliveryMark, w.o.delivered)
 	}
 	w.Apply(&s)
@@ -311,7 +314,8 @@ func TestReservationAdaptsToRate(t *testing.T) {
 		t.Fatal("the new consumer did not cause an urgent reservation")
 	}
 	w.Apply(&reserve)
-	if w.Apply(&s); w.DeliveryMark() != reserve.DeliveryMark { // settlements may be applied out of order
+	w.Apply(&s)
+	if w.DeliveryMark() != reserve.DeliveryMark { // settlements may be applied out of order
 		t.Fatalf("DeliveryMark = %d, want %d", w.DeliveryMark(), reserve.DeliveryMark)
 	}
 	if outs, _ := g.Pump(now, 100); len(outs) != 1 {

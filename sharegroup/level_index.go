@@ -34,7 +34,8 @@ func (c *chunk) seek(i int64, set bool) int64 {
 		if !set {
 			word = ^word
 		}
-		if word >>= i & 63; word != 0 {
+		word >>= i & 63
+		if word != 0 {
 			return i + int64(bits.TrailingZeros64(word))
 		}
 	}
@@ -79,7 +80,8 @@ func (x *levelIndex) add(offset int64, level int) {
 	c.level[i] = uint8(level)
 	c.count++
 	q := &x.levels[level]
-	if q.count++; q.count == 1 {
+	q.count++
+	if q.count == 1 {
 		q.from = offset
 	}
 	x.top = max(x.top, level)
@@ -148,7 +150,8 @@ func (x *levelIndex) find(level int, from int64) int64 {
 			if n < 0 {
 				break
 			}
-			if i += int64(n); c.has(i) {
+			i += int64(n)
+			if c.has(i) {
 				return c.base + i
 			}
 		}

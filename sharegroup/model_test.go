@@ -66,8 +66,12 @@ func (m *model) ackFloor() int64 {
 }
 
 func (m *model) lead(term uint64, end int64, p Policy) {
-	m.policy, m.leaderTerm, m.end = p, term, end
-	m.redeliverBelow, m.delivered, m.acquisition = m.deliveryMark, 0, 0
+	m.policy = p
+	m.leaderTerm = term
+	m.end = end
+	m.redeliverBelow = m.deliveryMark
+	m.delivered = 0
+	m.acquisition = 0
 	m.lowering = m.lowered
 	m.locks = map[ConsumerID]int64{}
 	m.reopen()
@@ -83,7 +87,9 @@ func (m *model) reopen() {
 }
 
 func (m *model) resetPending() {
-	m.accepted, m.archived, m.failing = map[int64]bool{}, map[int64]bool{}, map[int64]uint16{}
+	m.accepted = map[int64]bool{}
+	m.archived = map[int64]bool{}
+	m.failing = map[int64]uint16{}
 }
 
 func (m *model) extend(end int64) {
@@ -171,7 +177,10 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 			r.state = gone
 			m.accepted[o] = true
 		} else {
-			r.state, r.consumer, r.acquisition, r.deadline = held, t.Consumer, m.acquisition, 0
+			r.state = held
+			r.consumer = t.Consumer
+			r.acquisition = m.acquisition
+			r.deadline = 0
 			if t.Lock > 0 {
 				r.deadline = now + t.Lock
 			}

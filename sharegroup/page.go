@@ -111,7 +111,10 @@ func (d *pageDir) ensure(offset int64) *page {
 		return p
 	}
 	p := pages.Get().(*page)
-	p.base, p.held, p.back, p.queued = offset&^pageMask, 0, 0, false
+	p.base = offset &^ pageMask
+	p.held = 0
+	p.back = 0
+	p.queued = false
 	p.released = 0
 	clear(p.levels[:])
 	if len(d.buf) == cap(d.buf) && d.head > len(d.buf)/2 {

@@ -67,7 +67,8 @@ func (w *Window) Rank(level int) {
 	levels := min(o.policy.Levels, MaxLevels)
 	w.addLevels(levels)
 	o.ranked.add(o.next, min(max(level, 0), levels-1))
-	if o.next++; o.next == o.gap {
+	o.next++
+	if o.next == o.gap {
 		w.advance()
 	}
 	w.wake()
@@ -226,7 +227,9 @@ func (w *Window) requeueUnread(offset int64) {
 	m := &x.marks[level]
 	m.delivered = max(m.delivered, offset+1)
 	w.wantLevel(m, m.delivered)
-	p, i, failed := o.dir.ensure(offset), int(offset&pageMask), w.failed[offset]
+	p := o.dir.ensure(offset)
+	i := int(offset & pageMask)
+	failed := w.failed[offset]
 	p.slots[i], p.levels[i] = slot{acquired: bump(failed), failed: failed}, uint8(level)
 	o.addRequeued(p, i)
 }
@@ -270,7 +273,8 @@ func (w *Window) EvictHead(most int64, why Reason) (n int64) {
 func (o *inFlight) removeRanked(below, most int64, fn func(first, last int64)) (n int64) {
 	for n < most && o.rankedCount() > 0 {
 		sp, _ := o.ranked.front()
-		if sp.Last = min(sp.Last, below-1, sp.First+most-n-1); sp.Last < sp.First {
+		sp.Last = min(sp.Last, below-1, sp.First+most-n-1)
+		if sp.Last < sp.First {
 			break
 		}
 		o.ranked.remove(sp.First, sp.Last)
@@ -346,7 +350,8 @@ func (w *Window) reserveLevelsAhead() {
 }
 
 func (w *Window) wantLevel(m *levelMark, mark int64) {
-	if m.wanted = max(m.wanted, mark); m.wanted > m.logged {
+	m.wanted = max(m.wanted, mark)
+	if m.wanted > m.logged {
 		w.o.ranked.raise = true
 		w.markDirty()
 	}
@@ -381,7 +386,9 @@ func (x *priorities) appendMarks(dst []int64, lowering bool) []int64 {
 	for i := range x.marks {
 		m := &x.marks[i]
 		if lowering {
-			m.base, m.logged, m.wanted = m.seen(), 0, 0
+			m.base = m.seen()
+			m.logged = 0
+			m.wanted = 0
 		}
 		m.logged = max(m.logged, m.wanted, m.seen())
 		dst = append(dst, m.logged)

@@ -173,7 +173,8 @@ func TestPrioritiesAgainstModel(t *testing.T) {
 		if !bytes.Equal(m.w.AppendTo(nil), m.follower.AppendTo(nil)) {
 			t.Fatalf("seed %d: the follower differs from the leader", seed)
 		}
-		if m.check(m.receive(m.consumer, len(m.levels))); len(m.ready) > 0 || t.Failed() {
+		m.check(m.receive(m.consumer, len(m.levels)))
+		if len(m.ready) > 0 || t.Failed() {
 			t.Fatalf("seed %d: %d records were never delivered", seed, len(m.ready))
 		}
 	}
@@ -197,7 +198,8 @@ func (m *priorityModel) step() {
 		for _, offset := range slices.Sorted(maps.Keys(m.held)) {
 			if outcome := []Outcome{0, Accept, Accept, Release}[m.rng.IntN(4)]; outcome != 0 {
 				mustSettle(m.t.(*testing.T), m.w, m.consumer, offset, offset, outcome)
-				if delete(m.held, offset); outcome == Release {
+				delete(m.held, offset)
+				if outcome == Release {
 					m.ready[offset] = true
 				}
 			}
@@ -304,7 +306,9 @@ func (m *priorityModel) applyAll() {
 // crash loses the in-flight state and the settlements that are not applied.
 func (m *priorityModel) crash() {
 	m.failOver()
-	m.proposed, m.ready, m.held = nil, map[int64]bool{}, map[int64]bool{}
+	m.proposed = nil
+	m.ready = map[int64]bool{}
+	m.held = map[int64]bool{}
 	for offset := range int64(len(m.levels)) {
 		if !m.w.Settled(offset) {
 			m.ready[offset] = true
@@ -320,7 +324,8 @@ func TestPriorityBacklogReservesAhead(t *testing.T) {
 	id, waits := join(t, q.g, Options{Auto: true}, 0), 0
 	for q.w.Ready() > 0 {
 		_ = q.g.Grant(id, 10-q.g.Credit(id))
-		if q.g.Pump(0, 256); q.w.Blocked() {
+		q.g.Pump(0, 256)
+		if q.w.Blocked() {
 			waits++
 		}
 		q.commit()

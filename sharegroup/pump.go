@@ -69,7 +69,8 @@ func (g *Group) credit(most int64) (n int64) {
 	for _, first := range g.rings {
 		for m := first; n < most; {
 			n += min(int64(m.credit), most-n)
-			if m = m.next; m == first {
+			m = m.next
+			if m == first {
 				break
 			}
 		}
@@ -105,7 +106,9 @@ func (g *Group) give(w *Window, m *consumer, n int, now int64) int {
 		m.stamp, m.out = g.stamp, len(g.outs)
 		g.extend()
 		out := &g.outs[m.out]
-		out.Consumer, out.Auto, out.Runs = m.Consumer, m.Auto, out.Runs[:0]
+		out.Consumer = m.Consumer
+		out.Auto = m.Auto
+		out.Runs = out.Runs[:0]
 	}
 	out := &g.outs[m.out]
 	known := len(out.Runs)

@@ -260,7 +260,8 @@ func (o *inFlight) addRequeued(p *page, i int) {
 	if stale(len(o.backs), len(o.dir.live())) { // priorities leave entries of freed pages
 		o.backs = o.backs[:0]
 		for _, r := range o.dir.live() {
-			if r.p.queued = r.p.back != 0; r.p.queued {
+			r.p.queued = r.p.back != 0
+			if r.p.queued {
 				o.backs.push(mark{key: r.base})
 			}
 		}

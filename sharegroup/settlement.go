@@ -158,7 +158,8 @@ func (w *Window) TakeDead(dst []Dead) []Dead {
 		return dst
 	}
 	dst = append(dst, o.dead...)
-	if o.dead = o.dead[:0]; cap(o.dead) > keepPending {
+	o.dead = o.dead[:0]
+	if cap(o.dead) > keepPending {
 		o.dead = nil
 	}
 	return dst

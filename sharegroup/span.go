@@ -70,10 +70,12 @@ func (s *spanSet) front() (Span, bool) {
 func (s *spanSet) popFront() {
 	s.count -= s.blocks[0][0].Len()
 	s.spans--
-	if s.blocks[0] = s.blocks[0][1:]; len(s.blocks[0]) > 0 {
+	s.blocks[0] = s.blocks[0][1:]
+	if len(s.blocks[0]) > 0 {
 		return
 	}
-	if s.blocks = s.blocks[1:]; len(s.blocks) == 0 {
+	s.blocks = s.blocks[1:]
+	if len(s.blocks) == 0 {
 		s.blocks = nil
 	}
 }

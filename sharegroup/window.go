@@ -123,7 +123,8 @@ func (w *Window) TrimTo(start int64) {
 
 // settle makes first..last settled, whatever they were.
 func (w *Window) settle(first, last int64) {
-	if first = max(first, w.ackFloor); first > last {
+	first = max(first, w.ackFloor)
+	if first > last {
 		return
 	}
 	if w.o != nil && last >= w.o.next {

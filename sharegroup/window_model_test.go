@@ -363,7 +363,9 @@ func (h *history) snapshot(t *rapid.T) {
 }
 
 func (h *history) check() {
-	t, w, m := h.t, h.w, h.m
+	t := h.t
+	w := h.w
+	m := h.m
 	if a, b := w.AppendTo(nil), h.f.AppendTo(nil); !bytes.Equal(a, b) {
 		t.Fatalf("leader and follower state differ")
 	}

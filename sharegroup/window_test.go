@@ -211,7 +211,8 @@ func TestPurgeBelowDoesNotDeadLetter(t *testing.T) {
 	}
 	wantAcquire(t, w, 2, 2, "1500000 1500001 ")
 	mustSettle(t, w, 1, 0, 99, Accept)
-	if commit(w, &s); w.AckFloor() != below {
+	commit(w, &s)
+	if w.AckFloor() != below {
 		t.Fatalf("AckFloor = %d, want 1500000", w.AckFloor())
 	}
 }
@@ -268,12 +269,16 @@ func TestSpanSetAgainstMap(t *testing.T) {
 				}
 			}
 		}
-		spans, count, prev := 0, int64(0), int64(-2)
+		spans := 0
+		count := int64(0)
+		prev := int64(-2)
 		for sp := range s.all() {
 			if sp.First <= prev+1 || sp.Last < sp.First {
 				t.Fatalf("span %v is empty or not separated from the previous span, which ends at %d", sp, prev)
 			}
-			spans, count, prev = spans+1, count+sp.Len(), sp.Last
+			spans = spans + 1
+			count = count + sp.Len()
+			prev = sp.Last
 		}
 		if spans != s.spans || count != s.count || count != int64(len(in)) {
 			t.Fatalf("got %d spans with %d offsets, want %d with %d", spans, count, s.spans, len(in))

@@ -219,7 +219,8 @@ func BenchmarkStreamReplay(b *testing.B) {
 				if fr.Type != wire.FrameBody {
 					continue
 				}
-				if n++; n%100 == 0 {
+				n++
+				if n%100 == 0 {
 					l.out = wire.AppendMethod(l.out, 1, &wire.BasicAck{DeliveryTag: uint64(n), Multiple: true})
 					l.flush()
 				}

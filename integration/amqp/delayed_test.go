@@ -172,7 +172,10 @@ func TestRetainWithContentRoutedExchange(t *testing.T) {
 	for _, kind := range []string{"x-delayed-message", "headers", "x-random"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			ch, x, q, root := newChannel(t), name("exchange"), name("queue"), name("retained")
+			ch := newChannel(t)
+			x := name("exchange")
+			q := name("queue")
+			root := name("retained")
 			must(t, ch.Confirm(false))
 			must(t, ch.ExchangeDeclare(x, kind, true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
 			must(t, ch.ExchangeBind(x, root+".#", "amq.topic", false, nil))
@@ -218,7 +221,8 @@ func publishDelayed(t testing.TB, ch *amqp.Channel, exchange string, n, size int
 	for i := range n {
 		c, err := ch.PublishWithDeferredConfirm(exchange, "", false, false, delayedBy(delay(i), fmt.Sprintf("%0*d", size, i)))
 		must(t, err)
-		if unconfirmed = append(unconfirmed, c); len(unconfirmed) == 5000 || i == n-1 {
+		unconfirmed = append(unconfirmed, c)
+		if len(unconfirmed) == 5000 || i == n-1 {
 			for _, c := range unconfirmed {
 				if !c.Wait() {
 					t.Fatalf("publish %d was not confirmed", c.DeliveryTag)

@@ -75,7 +75,9 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	seen := make(chan map[string]bool, 1)
 	wanted := make(chan int, 1)
 	clients.Go(func() {
-		bodies, unacked, want := map[string]bool{}, 0, -1
+		bodies := map[string]bool{}
+		unacked := 0
+		want := -1
 		defer func() { seen <- bodies }()
 		for want < 0 || len(bodies) < want {
 			select {
@@ -87,7 +89,8 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 					return
 				}
 				bodies[string(d.Body)] = true
-				if unacked++; unacked == 5 {
+				unacked++
+				if unacked == 5 {
 					if err := d.Ack(true); err != nil {
 						t.Error(err)
 					}

@@ -35,7 +35,8 @@ func TestHeadersLargerThanFrames(t *testing.T) {
 		if string(d.Body) != "kafka" || d.Headers["trace"] != "1" || d.Headers["span"] != "2" || d.Headers["big"] != nil || d.Headers["x-headers-dropped"] != true {
 			t.Errorf("frame_max %d: %q %v", frameMax, d.Body, d.Headers)
 		}
-		if d = harness.Receive(t, deliveries); string(d.Body) != "between" || len(d.Headers) != 0 {
+		d = harness.Receive(t, deliveries)
+		if string(d.Body) != "between" || len(d.Headers) != 0 {
 			t.Errorf("frame_max %d: %q %v", frameMax, d.Body, d.Headers)
 		}
 		d = harness.Receive(t, deliveries)

@@ -52,7 +52,8 @@ func letter(d amqp091.Delivery) string {
 func (q *testQueue) get(want string) amqp091.Delivery {
 	q.t.Helper()
 	d, _, err := q.ch.Get(q.name, false)
-	if must(q.t, err); letter(d) != want {
+	must(q.t, err)
+	if letter(d) != want {
 		q.t.Fatalf("basic.get returned %q, want %q", letter(d), want)
 	}
 	return d
@@ -72,7 +73,8 @@ func (q *testQueue) drain(want string) {
 	var got string
 	for {
 		d, ok, err := q.ch.Get(q.name, true)
-		if must(q.t, err); !ok {
+		must(q.t, err)
+		if !ok {
 			break
 		}
 		got += letter(d)
@@ -107,7 +109,8 @@ func (c *testConsumer) receive(want string) (last amqp091.Delivery) {
 	var got string
 	for len(got) < len(want) {
 		last = harness.Receive(c.t, c.deliveries)
-		if got += letter(last); last.Body == nil || got != want[:min(len(got), len(want))] {
+		got += letter(last)
+		if last.Body == nil || got != want[:min(len(got), len(want))] {
 			c.t.Fatalf("consumer received %q, want %q", got, want)
 		}
 	}

@@ -74,7 +74,8 @@ func TestReplyTo(t *testing.T) {
 				var tag string
 				for i := range 20 {
 					d := harness.Receive(t, answers)
-					if tag = d.ConsumerTag; d.CorrelationId != fmt.Sprint(i) || d.RoutingKey != name || d.Exchange != "" || d.Redelivered {
+					tag = d.ConsumerTag
+					if d.CorrelationId != fmt.Sprint(i) || d.RoutingKey != name || d.Exchange != "" || d.Redelivered {
 						t.Fatalf("unexpected reply %d: %+v", i, d)
 					}
 				}

@@ -87,7 +87,9 @@ func made(t *testing.T, ch *amqp091.Channel, kind string, a args) string {
 func TestExchangeBindings(t *testing.T) {
 	ch := newChannel(t)
 	must(t, ch.Confirm(false))
-	a, b, q := made(t, ch, "topic", nil), made(t, ch, "fanout", nil), newQueue(t, ch)
+	a := made(t, ch, "topic", nil)
+	b := made(t, ch, "fanout", nil)
+	q := newQueue(t, ch)
 	must(t, ch.ExchangeBind(b, "k.#", a, false, nil))
 	must(t, ch.ExchangeBind(a, "", b, false, nil))
 	must(t, ch.QueueBind(q, "", b, false, nil))
@@ -111,7 +113,9 @@ func TestAlternateExchange(t *testing.T) {
 	ch := newChannel(t)
 	must(t, ch.Confirm(false))
 	back := ch.NotifyReturn(make(chan amqp091.Return, 4))
-	q, x, y := newQueue(t, ch), name("x"), name("y")
+	q := newQueue(t, ch)
+	x := name("x")
+	y := name("y")
 	must(t, ch.ExchangeDeclare(x, "direct", false, false, false, false, args{"alternate-exchange": y}))
 	publish := func() {
 		d, err := ch.PublishWithDeferredConfirm(x, "k", true, false, amqp091.Publishing{})
@@ -133,7 +137,9 @@ func TestAlternateExchange(t *testing.T) {
 func TestConsistentHash(t *testing.T) {
 	ch := newChannel(t)
 	must(t, ch.Confirm(false))
-	x, small, large := made(t, ch, "x-consistent-hash", nil), newQueue(t, ch), newQueue(t, ch)
+	x := made(t, ch, "x-consistent-hash", nil)
+	small := newQueue(t, ch)
+	large := newQueue(t, ch)
 	must(t, ch.QueueBind(small, "10", x, false, nil))
 	must(t, ch.QueueBind(large, "30", x, false, nil))
 	const n = 2000
@@ -150,7 +156,9 @@ func TestConsistentHash(t *testing.T) {
 func TestCopies(t *testing.T) {
 	ch := newChannel(t)
 	must(t, ch.Confirm(false))
-	to, cc, bcc := newQueue(t, ch), newQueue(t, ch), newQueue(t, ch)
+	to := newQueue(t, ch)
+	cc := newQueue(t, ch)
+	bcc := newQueue(t, ch)
 	confirmed(t, ch, "", to, amqp091.Publishing{Headers: args{"CC": []any{cc, to}, "BCC": []any{bcc}, "n": int32(1)}})
 	for _, q := range []string{to, cc, bcc} {
 		m, ok, err := ch.Get(q, true)

@@ -14,7 +14,9 @@ func TestSingleActiveConsumer(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"classic", "quorum"} {
 		q := newTestQueue(t, shared, args{"x-queue-type": kind, "x-single-active-consumer": true})
-		first, second, third := q.consume("", 2, nil), q.consume("second", 0, nil), q.consume("", 0, nil)
+		first := q.consume("", 2, nil)
+		second := q.consume("second", 0, nil)
+		third := q.consume("", 0, nil)
 		q.publish("abc")
 		first.receive("ab")
 		must(t, first.ch.Close())

@@ -49,7 +49,8 @@ func TestStartOffset(t *testing.T) {
 		name := fmt.Sprintf("$share/g%d/q", i)
 		for range 2 { // the second is equivalent
 			q, err := ch.QueueDeclare(name, true, false, false, false, arguments(tc.at))
-			if must(t, err); q.Messages != 10-tc.first {
+			must(t, err)
+			if q.Messages != 10-tc.first {
 				t.Errorf("%v: %d messages, want %d", tc.at, q.Messages, 10-tc.first)
 			}
 		}
@@ -63,7 +64,8 @@ func TestStartOffset(t *testing.T) {
 		_, err := ch.QueueDeclare(name, true, false, false, false, arguments(tc.at))
 		must(t, err)
 		d, ok, err := ch.Get(name, true)
-		if must(t, err); !ok || string(d.Body) != fmt.Sprint(tc.first) {
+		must(t, err)
+		if !ok || string(d.Body) != fmt.Sprint(tc.first) {
 			t.Errorf("%v: %q, want %d", tc.at, d.Body, tc.first)
 		}
 	}

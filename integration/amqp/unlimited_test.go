@@ -57,7 +57,8 @@ func TestDeliveryLimitValues(t *testing.T) {
 			var got int64
 			for ; got < tries; got++ {
 				d, ok, err := ch.Get(q, false)
-				if must(t, err); !ok {
+				must(t, err)
+				if !ok {
 					break
 				}
 				if count, _ := d.Headers["x-delivery-count"].(int64); count != got {
@@ -105,7 +106,8 @@ func TestLargestArguments(t *testing.T) {
 	_, ch = b.DialAMQP(t)
 	for q, args := range queues {
 		info, err := ch.QueueDeclare(q, true, false, false, false, args)
-		if must(t, err); info.Messages != 3 {
+		must(t, err)
+		if info.Messages != 3 {
 			t.Errorf("%v: %d messages after a restart, want 3", args, info.Messages)
 		}
 	}

@@ -227,7 +227,8 @@ func TestAdmin(t *testing.T) {
 	_, err := n.openAMQP(t, "root", "secret", "/")
 	must(t, err)
 	u, err := n.User("root")
-	if must(t, err); !u.HasTag(kernel.TagAdministrator) || len(u.Scram) != 2 {
+	must(t, err)
+	if !u.HasTag(kernel.TagAdministrator) || len(u.Scram) != 2 {
 		t.Errorf("user = %+v, want an administrator with two SCRAM credentials", u)
 	}
 	n.stop()

@@ -255,7 +255,9 @@ func TestAdministratorOfConfiguration(t *testing.T) {
 func TestCredentialBruteForce(t *testing.T) {
 	slow.Skip(t)
 	settings := broker.DefaultSettings()
-	settings.Logins.BanAfter, settings.Logins.Floor, settings.Logins.MaxDelay = 12, 50*time.Millisecond, 500*time.Millisecond
+	settings.Logins.BanAfter = 12
+	settings.Logins.Floor = 50 * time.Millisecond
+	settings.Logins.MaxDelay = 500 * time.Millisecond
 	settings.Logins.BanTime = time.Hour
 	n := start(t, t.TempDir(), func(cfg *broker.Config) { cfg.Settings = settings })
 	n.user(t, "u")

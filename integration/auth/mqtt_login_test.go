@@ -134,7 +134,8 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 			if kind, _ := c.next(); kind != wire.Pingresp {
 				t.Errorf("packet type %d, want PINGRESP", kind)
 			}
-			if kind, body, _ = again("v"); kind != wire.Disconnect || body[0] != byte(wire.NotAuthorized) {
+			kind, body, _ = again("v")
+			if kind != wire.Disconnect || body[0] != byte(wire.NotAuthorized) {
 				t.Errorf("as another user: packet %d, % x", kind, body)
 			}
 		})

@@ -28,7 +28,8 @@ func (n *node) resume(t testing.TB, id, user, password string, change ...func(*p
 	for _, fn := range change {
 		fn(connect)
 	}
-	if ack, err = c.Connect(soon(t), connect); ack == nil {
+	ack, err = c.Connect(soon(t), connect)
+	if ack == nil {
 		t.Fatalf("no CONNACK: %v", err)
 	}
 	t.Cleanup(func() { _ = c.Disconnect(&paho.Disconnect{}) })

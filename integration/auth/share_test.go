@@ -17,7 +17,9 @@ func TestShareGroupPermissions(t *testing.T) {
 	n.grant(t, "/", "u", ".*", ".*", ".*")
 	c := newClients(t, n)
 	harness.Declare(t, c.channel("u"), "t")
-	group, member, id := "g", "m", topicID(t, n, "t")
+	group := "g"
+	member := "m"
+	id := topicID(t, n, "t")
 	request := func(req kmsg.Request) kmsg.Response {
 		resp, err := c.kafka("u").SeedBrokers()[0].Request(soon(t), req)
 		must(t, err)

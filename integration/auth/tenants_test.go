@@ -54,7 +54,8 @@ func (n *node) round(t *testing.T, tenant, user string) {
 		f := c.PollFetches(soon(t))
 		must(t, f.Err())
 		f.EachRecord(func(r *kgo.Record) {
-			if got++; string(r.Value) != "of "+tenant {
+			got++
+			if string(r.Value) != "of "+tenant {
 				t.Errorf("tenant %s has %s", tenant, r.Value)
 			}
 		})

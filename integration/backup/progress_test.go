@@ -27,7 +27,11 @@ func TestProgress(t *testing.T) {
 	}
 
 	var calls, done, total int64
-	r, err := backup.Restore(vfs.OS(), dir, filepath.Join(t.TempDir(), "data"), "1", func(d, all int64) { calls, done, total = calls+1, d, all })
+	r, err := backup.Restore(vfs.OS(), dir, filepath.Join(t.TempDir(), "data"), "1", func(d, all int64) {
+		calls = calls + 1
+		done = d
+		total = all
+	})
 	if err != nil || calls < 2 || done != r.Bytes || total != r.Bytes {
 		t.Errorf("restore: got %d reports ending at %d of %d, error %v; want several ending at %d", calls, done, total, err, r.Bytes)
 	}

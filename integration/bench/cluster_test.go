@@ -70,7 +70,8 @@ func subscribe(b *testing.B, c *harness.Cluster, sessions, filters int) {
 				list[fmt.Sprintf("device/%d/%d", i, f)] = 1
 			}
 			token := client.SubscribeMultiple(list, nil)
-			if token.Wait(); token.Error() != nil {
+			token.Wait()
+			if token.Error() != nil {
 				return token.Error()
 			}
 			for filter, code := range token.(*mqtt.SubscribeToken).Result() {
@@ -106,7 +107,8 @@ func failoverPause(b *testing.B, c *harness.Cluster, kill bool) (longest time.Du
 			if err != nil {
 				return err
 			}
-			if confirmed = confirm.Wait(); confirmed {
+			confirmed = confirm.Wait()
+			if confirmed {
 				longest, last = max(longest, time.Since(last)), time.Now()
 			}
 		}

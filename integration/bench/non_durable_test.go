@@ -129,7 +129,8 @@ func transientRate(b *testing.B, at harness.Addresses) float64 {
 	go func() {
 		n := 0
 		for d := range from {
-			if n++; n%batch == 0 {
+			n++
+			if n%batch == 0 {
 				_ = d.Ack(true) // fails only when the benchmark ends
 				<-batches
 			}

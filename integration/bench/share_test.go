@@ -83,7 +83,8 @@ func drainAMQP(ctx context.Context, at harness.Addresses, queue string, count fu
 			if !ok {
 				return errors.New("the channel was closed")
 			}
-			if count(1); d.DeliveryTag%100 == 0 {
+			count(1)
+			if d.DeliveryTag%100 == 0 {
 				err = d.Ack(true)
 			}
 		case <-ctx.Done():

@@ -94,7 +94,9 @@ func TestListenersOff(t *testing.T) {
 	quiet, edge := c.Nodes[2], c.Nodes[0]
 	_, err := quiet.Stop()
 	harness.Must(t, err)
-	quiet.AMQP, quiet.MQTT, quiet.Kafka = "off", "off", "off"
+	quiet.AMQP = "off"
+	quiet.MQTT = "off"
+	quiet.Kafka = "off"
 	harness.Must(t, quiet.Run())
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, quiet.Lead())

@@ -26,7 +26,9 @@ func (k *kafkaNodes) commitAt(n *harness.Node, group, topic string, id [16]byte,
 	q := kmsg.NewPtrOffsetCommitRequest()
 	q.Group, q.Generation = group, -1
 	qt, qp := kmsg.NewOffsetCommitRequestTopic(), kmsg.NewOffsetCommitRequestTopicPartition()
-	qt.Topic, qt.TopicID, qp.Offset = topic, id, offset
+	qt.Topic = topic
+	qt.TopicID = id
+	qp.Offset = offset
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	return askKafka[*kmsg.OffsetCommitResponse](k, n, q).Topics[0].Partitions[0].ErrorCode
@@ -37,7 +39,9 @@ func (k *kafkaNodes) committedAt(n *harness.Node, group, topic string, id [16]by
 	k.t.Helper()
 	q := kmsg.NewPtrOffsetFetchRequest()
 	qg, qt := kmsg.NewOffsetFetchRequestGroup(), kmsg.NewOffsetFetchRequestGroupTopic()
-	qt.Topic, qt.TopicID, qt.Partitions = topic, id, []int32{0}
+	qt.Topic = topic
+	qt.TopicID = id
+	qt.Partitions = []int32{0}
 	qg.Group, qg.Topics = group, append(qg.Topics, qt)
 	q.Groups = append(q.Groups, qg)
 	g := askKafka[*kmsg.OffsetFetchResponse](k, n, q).Groups[0]
@@ -52,14 +56,21 @@ func (k *kafkaNodes) committedAt(n *harness.Node, group, topic string, id [16]by
 func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]byte) map[string]int16 {
 	k.t.Helper()
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.ProtocolType, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = group, "consumer", 10000, 10000
+	join.Group = group
+	join.ProtocolType = "consumer"
+	join.SessionTimeoutMillis = 10000
+	join.RebalanceTimeoutMillis = 10000
 	p := kmsg.NewJoinGroupRequestProtocol()
 	p.Name, p.Metadata = "range", []byte{0}
 	join.Protocols = append(join.Protocols, p)
 	sync := kmsg.NewPtrSyncGroupRequest()
-	sync.Group, sync.MemberID, sync.Generation = group, "nobody", 1
+	sync.Group = group
+	sync.MemberID = "nobody"
+	sync.Generation = 1
 	beat := kmsg.NewPtrHeartbeatRequest()
-	beat.Group, beat.MemberID, beat.Generation = group, "nobody", 1
+	beat.Group = group
+	beat.MemberID = "nobody"
+	beat.Generation = 1
 	leave := kmsg.NewPtrLeaveGroupRequest()
 	leave.Group = group
 	leave.Members = append(leave.Members, kmsg.LeaveGroupRequestMember{MemberID: "nobody"})

@@ -239,7 +239,8 @@ func TestLibrdkafkaDuringFailover(t *testing.T) {
 	var faults sync.WaitGroup
 	faults.Go(func() {
 		for round := 0; ; round++ {
-			if pause(producing, 3*time.Second); producing.Err() != nil {
+			pause(producing, 3*time.Second)
+			if producing.Err() != nil {
 				return
 			}
 			leader, err := c.Leader(recoveryTimeout)
@@ -276,7 +277,8 @@ func TestKafkaOverCuts(t *testing.T) {
 		leader, err := k.c.Leader(recoveryTimeout)
 		harness.Must(t, err)
 		lonely := leader
-		if leads = !leads; !leads {
+		leads = !leads
+		if !leads {
 			lonely = k.others(leader)[0]
 		}
 		for _, n := range k.others(lonely) {

@@ -78,7 +78,8 @@ func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]
 	q.CoordinatorKeys = groups
 	out := map[string]int32{}
 	for _, c := range askKafka[*kmsg.FindCoordinatorResponse](k, n, q).Coordinators {
-		if out[c.Key] = c.NodeID; c.ErrorCode != 0 {
+		out[c.Key] = c.NodeID
+		if c.ErrorCode != 0 {
 			out[c.Key] = -int32(c.ErrorCode)
 		}
 	}
@@ -126,7 +127,9 @@ func (k *kafkaNodes) topic(n *harness.Node, name string, partitions int32) (id [
 	k.t.Helper()
 	q := kmsg.NewPtrCreateTopicsRequest()
 	qt := kmsg.NewCreateTopicsRequestTopic()
-	qt.Topic, qt.NumPartitions, qt.ReplicationFactor = name, partitions, -1
+	qt.Topic = name
+	qt.NumPartitions = partitions
+	qt.ReplicationFactor = -1
 	q.Topics = append(q.Topics, qt)
 	answer := askKafka[*kmsg.CreateTopicsResponse](k, n, q).Topics[0]
 	if answer.ErrorCode != 0 {
@@ -157,7 +160,10 @@ func produceRequest(topic string, id [16]byte, partition int32, records ...recor
 	q := kmsg.NewPtrProduceRequest()
 	q.Acks, q.TimeoutMillis = -1, 10000
 	qt, qp := kmsg.NewProduceRequestTopic(), kmsg.NewProduceRequestTopicPartition()
-	qt.Topic, qt.TopicID, qp.Partition, qp.Records = topic, id, partition, b.Finish(nil)
+	qt.Topic = topic
+	qt.TopicID = id
+	qp.Partition = partition
+	qp.Records = b.Finish(nil)
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	return q
@@ -170,9 +176,15 @@ const fetchWait = 200
 func (k *kafkaNodes) fetchAt(n *harness.Node, topic string, id [16]byte, partition int32, offset int64) kgo.FetchPartition {
 	k.t.Helper()
 	q := kmsg.NewPtrFetchRequest()
-	q.MaxWaitMillis, q.MinBytes, q.MaxBytes = fetchWait, 1, 1<<20
+	q.MaxWaitMillis = fetchWait
+	q.MinBytes = 1
+	q.MaxBytes = 1 << 20
 	qt, qp := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
-	qt.Topic, qt.TopicID, qp.Partition, qp.FetchOffset, qp.PartitionMaxBytes = topic, id, partition, offset, 1<<20
+	qt.Topic = topic
+	qt.TopicID = id
+	qp.Partition = partition
+	qp.FetchOffset = offset
+	qp.PartitionMaxBytes = 1 << 20
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	answer := askKafka[*kmsg.FetchResponse](k, n, q).Topics[0].Partitions[0]
@@ -203,7 +215,9 @@ func (k *kafkaNodes) offsetAt(n *harness.Node, topic string, partition int32, ts
 	q := kmsg.NewPtrListOffsetsRequest()
 	q.ReplicaID = -1
 	qt, qp := kmsg.NewListOffsetsRequestTopic(), kmsg.NewListOffsetsRequestTopicPartition()
-	qt.Topic, qp.Partition, qp.Timestamp = topic, partition, ts
+	qt.Topic = topic
+	qp.Partition = partition
+	qp.Timestamp = ts
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	answer := askKafka[*kmsg.ListOffsetsResponse](k, n, q).Topics[0].Partitions[0]
@@ -300,7 +314,8 @@ func (k *kafkaNodes) shareConsumers() {
 		})
 	}
 	harness.Must(k.t, consumer.FlushAcks(k.ctx))
-	if slices.Sort(got); !slices.Equal(got, topics) {
+	slices.Sort(got)
+	if !slices.Equal(got, topics) {
 		k.t.Errorf("share consumer got %v, want %v", got, topics)
 	}
 	describe := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: group}}}
@@ -315,7 +330,9 @@ func (k *kafkaNodes) shareConsumers() {
 // at the third one.
 func (k *kafkaNodes) topicLife() {
 	for i, maker := range k.c.Nodes {
-		writer, other, topic := k.c.Nodes[(i+1)%3], k.c.Nodes[(i+2)%3], fmt.Sprint("life-", i)
+		writer := k.c.Nodes[(i+1)%3]
+		other := k.c.Nodes[(i+2)%3]
+		topic := fmt.Sprint("life-", i)
 		id := k.topic(maker, topic, 3)
 		for partition := range int32(3) {
 			stored := k.produceAt(writer, topic, id, partition, record.Record{Timestamp: 1000, Value: []byte("a")},

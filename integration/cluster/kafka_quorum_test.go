@@ -23,7 +23,9 @@ func (w *wire) produceOne(topic string, id [16]byte) (code int16, took time.Dura
 	q := kmsg.NewPtrProduceRequest()
 	q.Acks, q.TimeoutMillis = -1, 10000
 	qt, qp := kmsg.NewProduceRequestTopic(), kmsg.NewProduceRequestTopicPartition()
-	qt.Topic, qt.TopicID, qp.Records = topic, id, b.Finish(nil)
+	qt.Topic = topic
+	qt.TopicID = id
+	qp.Records = b.Finish(nil)
 	qt.Partitions = append(qt.Partitions, qp)
 	q.Topics = append(q.Topics, qt)
 	begin := time.Now()

@@ -91,7 +91,8 @@ func (s *spreadTopic) waitLeaders() {
 				}
 				leaders = append(leaders, p.Leader)
 			}
-			if slices.Sort(leaders); !slices.Equal(leaders, []int32{1, 1, 2, 2, 3, 3}) {
+			slices.Sort(leaders)
+			if !slices.Equal(leaders, []int32{1, 1, 2, 2, 3, 3}) {
 				return false
 			}
 		}
@@ -139,7 +140,8 @@ func (s *spreadTopic) produce(midway func()) {
 		for p := range s.partitions {
 			s.producer.Produce(s.ctx, &kgo.Record{Partition: p, Value: strconv.AppendInt(nil, s.end, 10)}, func(_ *kgo.Record, err error) { results <- err })
 		}
-		if s.end++; i == spreadRound/2 {
+		s.end++
+		if i == spreadRound/2 {
 			midway()
 		}
 	}

@@ -54,7 +54,8 @@ func kcatAt(t *testing.T, k *kafkaNodes, n *harness.Node) {
 		t.Errorf("node %d: kcat has read %q", n.ID, out)
 	}
 	read := strings.Fields(kcat("", "-C", "-t", topic, "-e", "-q", "-o", "beginning"))
-	if slices.Sort(read); strings.Join(read, "") != "012345" {
+	slices.Sort(read)
+	if strings.Join(read, "") != "012345" {
 		t.Errorf("node %d: kcat has read %q to the ends", n.ID, read)
 	}
 	if out := kcat("", "-L", "-t", topic); strings.Count(out, "leader ") != 6 || !strings.Contains(out, " 3 brokers:") {

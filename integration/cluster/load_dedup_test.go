@@ -81,7 +81,8 @@ func (r *repeater) payload(fresh context.Context) (string, bool) {
 
 // confirmed keeps a sample of confirmed payloads to resend as duplicates.
 func (r *repeater) confirmed(payload string) {
-	if r.client.done.Add(1); len(r.sent) < window {
+	r.client.done.Add(1)
+	if len(r.sent) < window {
 		r.sent = append(r.sent, payload)
 	} else {
 		r.sent[r.client.rng.IntN(window)] = payload

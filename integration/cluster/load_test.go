@@ -250,7 +250,8 @@ func (l *load) settle(timeout time.Duration) {
 			for shrunk := time.Now(); len(left) > 0 && time.Since(shrunk) < timeout; {
 				pause(context.Background(), 200*time.Millisecond)
 				before := len(left)
-				if left = topic.Undelivered(group); len(left) < before {
+				left = topic.Undelivered(group)
+				if len(left) < before {
 					shrunk = time.Now()
 				}
 			}
@@ -292,7 +293,8 @@ func (l *load) check() {
 		found := topic.Check(history.Rules{Grace: grace, Outages: l.outages, Once: topic != l.work})
 		kinds := map[string]int{}
 		for _, v := range found {
-			if kinds[v.Kind]++; kinds[v.Kind] <= 5 {
+			kinds[v.Kind]++
+			if kinds[v.Kind] <= 5 {
 				v.Payload, _, _ = strings.Cut(v.Payload, " ") // strip the padding
 				l.t.Errorf("%s: %v", topic.Name, v)
 			}

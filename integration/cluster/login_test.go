@@ -58,13 +58,15 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	defer clients.Wait()
 	clients.Go(func() {
 		c, _, err := dialMQTT(t.Context(), at, "new", nil)
-		if a.must(err, "MQTT"); err == nil {
+		a.must(err, "MQTT")
+		if err == nil {
 			_ = c.Disconnect(&paho.Disconnect{})
 		}
 	})
 	clients.Go(func() {
 		c, err := kafkaClient([]*harness.Node{at})
-		if a.must(err, "Kafka"); err == nil {
+		a.must(err, "Kafka")
+		if err == nil {
 			defer c.Close()
 			ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
 			defer cancel()

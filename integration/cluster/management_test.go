@@ -94,7 +94,8 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 	}
 	leaders := map[string]bool{}
 	for i, q := range queues[:3] {
-		if leaders[q.Leader] = true; q.State != "running" || q.DataGroup != i+1 || *q.Messages != 1 || *q.Consumers != 1 || len(q.Members) != 3 || len(q.Online) != 3 {
+		leaders[q.Leader] = true
+		if q.State != "running" || q.DataGroup != i+1 || *q.Messages != 1 || *q.Consumers != 1 || len(q.Members) != 3 || len(q.Online) != 3 {
 			t.Errorf("got %+v, want a running queue in group %d with 1 message, 1 consumer and 3 members online", q, i+1)
 		}
 	}

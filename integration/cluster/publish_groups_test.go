@@ -78,7 +78,8 @@ func publishNumbers(t *testing.T, ch *amqp.Channel, exchange, key string, n int,
 	defer cancel()
 	for _, confirm := range confirms {
 		ok, err := confirm.WaitContext(ctx)
-		if harness.Must(t, err); ok {
+		harness.Must(t, err)
+		if ok {
 			acked++
 		}
 	}

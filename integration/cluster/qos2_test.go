@@ -130,7 +130,8 @@ func TestQoS2ResentAfterPause(t *testing.T) {
 		var got []string
 		for {
 			m, ok, err := check.ch.Get(q, true)
-			if harness.Must(t, err); !ok {
+			harness.Must(t, err)
+			if !ok {
 				break
 			}
 			got = append(got, string(m.Body))

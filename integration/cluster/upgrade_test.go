@@ -166,7 +166,9 @@ func (a *testCluster) trySettings(name string) error {
 		return err
 	}
 	defer c.close()
-	q, dead, exchange := "settings "+name, "dead "+name, "exchange "+name
+	q := "settings " + name
+	dead := "dead " + name
+	exchange := "exchange " + name
 	limits := amqp.Table{"x-max-length": 50, "x-message-ttl": 60_000, "x-retention": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead}
 	_, err1 := c.ch.QueueDeclare(dead, true, false, false, false, nil)
 	_, err2 := c.ch.QueueDeclare(q, true, false, false, false, limits)

@@ -106,7 +106,8 @@ func TestBrowsePositions(t *testing.T) {
 
 	page := get[browsePage](t, guest(), path+"from=start&count=3")
 	for _, want := range []string{"3 4 5", "6 7 8", "9", ""} {
-		if page = get[browsePage](t, guest(), path+"count=3&cursor="+page.Cursor); page.payloads() != want {
+		page = get[browsePage](t, guest(), path+"count=3&cursor="+page.Cursor)
+		if page.payloads() != want {
 			t.Fatalf("next page: got %q, want %q", page.payloads(), want)
 		}
 	}
@@ -134,7 +135,9 @@ func TestBrowseBoundsResponseSize(t *testing.T) {
 
 func TestBrowseNeedsReadPermission(t *testing.T) {
 	t.Parallel()
-	mine, theirs, ch := harness.Name("mine"), harness.Name("theirs"), confirmedChannel(t)
+	mine := harness.Name("mine")
+	theirs := harness.Name("theirs")
+	ch := confirmedChannel(t)
 	harness.Declare(t, ch, mine)
 	harness.Declare(t, ch, theirs)
 	_, err := ch.QueueDeclare(mine+"-exclusive", false, false, true, false, nil)
@@ -227,7 +230,9 @@ func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 // that it shares with other protocols.
 func TestLogShowsStreamAndShareConsumers(t *testing.T) {
 	t.Parallel()
-	stream, queue, ch := harness.Name("stream"), harness.Name("shared"), confirmedChannel(t)
+	stream := harness.Name("stream")
+	queue := harness.Name("shared")
+	ch := confirmedChannel(t)
 	_, err := ch.QueueDeclare(stream, true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	harness.Must(t, err)
 	harness.Declare(t, ch, queue)

@@ -33,7 +33,8 @@ func guest() client { return basic(shared.HTTP, "guest", "guest") }
 // with returns a client that also sends a header, or omits it if value is empty.
 func (c client) with(name, value string) client {
 	c.header = c.header.Clone()
-	if c.header.Set(name, value); value == "" {
+	c.header.Set(name, value)
+	if value == "" {
 		c.header.Del(name)
 	}
 	return c

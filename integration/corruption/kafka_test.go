@@ -39,7 +39,11 @@ func corruptLog(t *testing.T) (b *harness.Broker, count int) {
 func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
-	req.Version, req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.SessionEpoch = 11, 100, 1, 1<<20, -1
+	req.Version = 11
+	req.MaxWaitMillis = 100
+	req.MinBytes = 1
+	req.MaxBytes = 1 << 20
+	req.SessionEpoch = -1
 	part := kmsg.NewFetchRequestTopicPartition()
 	part.FetchOffset, part.PartitionMaxBytes = offset, 1<<20
 	topic := kmsg.NewFetchRequestTopic()

@@ -90,14 +90,16 @@ func (h *history) check(t *testing.T, topic string, log map[string]int) {
 	missing, invented := 0, 0
 	for body := range h.confirmed {
 		if log[body] == 0 {
-			if missing++; missing <= 5 {
+			missing++
+			if missing <= 5 {
 				t.Errorf("%s: confirmed %s is missing", topic, body)
 			}
 		}
 	}
 	for body := range log {
 		if !h.published[body] {
-			if invented++; invented <= 5 {
+			invented++
+			if invented <= 5 {
 				t.Errorf("%s: %q was never published", topic, body)
 			}
 		}
@@ -130,7 +132,9 @@ func TestKillUnderLoad(t *testing.T) {
 	t.Logf("seed %d (TRIVIUM_SEED)", s)
 	rng := rand.New(rand.NewPCG(s, 1))
 	b := harness.Start(t)
-	overAMQP, overMQTT, overKafka := newHistory(), newHistory(), newHistory()
+	overAMQP := newHistory()
+	overMQTT := newHistory()
+	overKafka := newHistory()
 	prepare(t, b)
 	for round := range rounds() {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -198,7 +198,8 @@ func (s *sender) serve(l *link) error {
 	}
 	for {
 		for len(s.flights) < 30 && !s.enough.Load() && (s.next < ahead || s.next-ahead < s.arrived()) {
-			if s.last++; s.last > 100 { // packet IDs are reused constantly
+			s.last++
+			if s.last > 100 { // packet IDs are reused constantly
 				s.last = 1
 			}
 			if slices.ContainsFunc(s.flights, func(f flight) bool { return f.id == s.last }) {
@@ -324,7 +325,8 @@ type tally struct {
 func (c *tally) add(payload string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.count[payload]++; c.count[payload] == 2 {
+	c.count[payload]++
+	if c.count[payload] == 2 {
 		c.twice = append(c.twice, payload)
 	}
 }

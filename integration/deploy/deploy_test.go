@@ -135,7 +135,9 @@ func findHelm(t *testing.T) string {
 
 func TestHelmChartRendersValidConfiguration(t *testing.T) {
 	slow.Skip(t)
-	helm, bin, chart := findHelm(t), harness.Binary(t), deployDir+"/helm/trivium"
+	helm := findHelm(t)
+	bin := harness.Binary(t)
+	chart := deployDir + "/helm/trivium"
 	run(t, nil, helm, "lint", "--strict", "--kube-version", "1.31.0", chart)
 	for _, c := range []struct {
 		replicas int

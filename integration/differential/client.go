@@ -109,7 +109,9 @@ func (c *client) ensureChannel() error {
 	if err != nil {
 		return err
 	}
-	c.ch, c.consumer, c.unacked = ch, nil, nil
+	c.ch = ch
+	c.consumer = nil
+	c.unacked = nil
 	c.returns = ch.NotifyReturn(make(chan amqp.Return, 1))
 	return ch.Confirm(false)
 }

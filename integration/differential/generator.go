@@ -64,7 +64,8 @@ func generate(seed uint64, p pace, prefix string) []step {
 		return g.transactionSequence()
 	}
 
-	if g.prioritized = g.chance(35); g.prioritized {
+	g.prioritized = g.chance(35)
+	if g.prioritized {
 		g.excludeExpiry()
 	}
 	g.arguments = amqp.Table{}

@@ -111,7 +111,9 @@ func (g *generator) publish() {
 	if g.chance(20) {
 		message.Expiration = strconv.Itoa(pick(g, g.ttl, g.ttl, g.ttl, longTTL, g.shortestTTL))
 	}
-	exchange, key, mandatory := "", g.prefix+workQueue, g.chance(50)
+	exchange := ""
+	key := g.prefix + workQueue
+	mandatory := g.chance(50)
 	if g.chance(40) {
 		exchange, key = g.prefix+workExchange, pick(g, "job.a", "job.b", "job.c", "unroutable")
 	}

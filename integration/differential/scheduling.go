@@ -152,7 +152,8 @@ func (g *generator) settleWorker(i int) {
 		if requeue {
 			c.noteWorkerRequeued(w.unacked[:1])
 		}
-		if w.unacked = w.unacked[1:]; requeue {
+		w.unacked = w.unacked[1:]
+		if requeue {
 			return string(d.Body), d.Reject(true)
 		}
 		return string(d.Body), d.Ack(false)

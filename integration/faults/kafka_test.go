@@ -111,7 +111,9 @@ func fixBatchHeader(b []byte) []byte {
 func (p *producer) produce(topic string, acks int16, batch []byte) kmsg.ProduceResponseTopicPartition {
 	p.t.Helper()
 	req := kmsg.NewPtrProduceRequest()
-	req.Version, req.Acks, req.TimeoutMillis = 9, acks, 10_000
+	req.Version = 9
+	req.Acks = acks
+	req.TimeoutMillis = 10_000
 	qt := kmsg.NewProduceRequestTopic()
 	qt.Topic = topic
 	qp := kmsg.NewProduceRequestTopicPartition()

@@ -118,11 +118,16 @@ func TestSlowReaders(t *testing.T) {
 // fetch is a request for 8 MiB from an offset.
 func fetch(topic string, offset int64) []byte {
 	req := kmsg.NewPtrFetchRequest()
-	req.Version, req.MinBytes, req.MaxBytes, req.MaxWaitMillis = 11, 1, 8<<20, 100
+	req.Version = 11
+	req.MinBytes = 1
+	req.MaxBytes = 8 << 20
+	req.MaxWaitMillis = 100
 	qt := kmsg.NewFetchRequestTopic()
 	qt.Topic = topic
 	qp := kmsg.NewFetchRequestTopicPartition()
-	qp.FetchOffset, qp.PartitionMaxBytes, qp.CurrentLeaderEpoch = offset, 8<<20, -1
+	qp.FetchOffset = offset
+	qp.PartitionMaxBytes = 8 << 20
+	qp.CurrentLeaderEpoch = -1
 	qt.Partitions = append(qt.Partitions, qp)
 	req.Topics = append(req.Topics, qt)
 	return kmsg.NewRequestFormatter().AppendRequest(nil, req, 1)

@@ -167,7 +167,8 @@ func matches(output, want string) bool {
 	normalize := func(line string) string { return strings.Join(strings.Fields(line), " ") }
 	var missing []*regexp.Regexp
 	for line := range strings.Lines(want) {
-		if line = normalize(line); line != "" {
+		line = normalize(line)
+		if line != "" {
 			missing = append(missing, regexp.MustCompile("^"+strings.ReplaceAll(regexp.QuoteMeta(line), `\.\.\.`, ".*")+"$"))
 		}
 	}

@@ -110,7 +110,8 @@ func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 	if err := p.start(); err != nil {
 		return 0, err
 	}
-	if code = m.Run(); code != 0 {
+	code = m.Run()
+	if code != 0 {
 		fmt.Fprintf(os.Stderr, "shared broker output (end):\n%s\n", p.Output())
 	}
 	exit, err := p.terminate()
@@ -150,8 +151,12 @@ type process struct {
 
 // start starts the binary and waits until it is ready.
 func (p *process) start() error {
-	cmd, out, done := exec.Command(p.bin, p.args...), newOutput(), make(chan struct{})
-	cmd.Stdout, cmd.Stderr, cmd.Env = out, out, p.env
+	cmd := exec.Command(p.bin, p.args...)
+	out := newOutput()
+	done := make(chan struct{})
+	cmd.Stdout = out
+	cmd.Stderr = out
+	cmd.Env = p.env
 	tee := p.tee
 	if tee != nil {
 		both := io.MultiWriter(out, tee)
@@ -161,7 +166,9 @@ func (p *process) start() error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p.bin, err)
 	}
-	p.cmd, p.out, p.done = cmd, out, done
+	p.cmd = cmd
+	p.out = out
+	p.done = done
 	go func() {
 		p.err = cmd.Wait()
 		if tee != nil {

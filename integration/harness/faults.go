@@ -144,7 +144,8 @@ func (n *Node) sendFaultCommand(o any) error {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
 	answer, err := bufio.NewReader(c).ReadString('\n')
-	if answer = strings.TrimSpace(answer); err != nil || answer != "ok" {
+	answer = strings.TrimSpace(answer)
+	if err != nil || answer != "ok" {
 		return fmt.Errorf("inject fault on node %d: response %q: %w", n.ID, answer, err)
 	}
 	return nil

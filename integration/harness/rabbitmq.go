@@ -30,7 +30,9 @@ func StartRabbitMQ(t testing.TB, prefix string) Addresses {
 		Must(t, err)
 		return port
 	}
-	dir, httpPort, epmdPort := t.TempDir(), freePort(), freePort()
+	dir := t.TempDir()
+	httpPort := freePort()
+	epmdPort := freePort()
 	at := Addresses{AMQP: "127.0.0.1:" + freePort(), HTTP: "127.0.0.1:" + httpPort}
 	config, plugins := filepath.Join(dir, "rabbitmq.conf"), filepath.Join(dir, "enabled_plugins")
 	Must(t, os.WriteFile(config, fmt.Appendf(nil, rabbitMQConfig, at.AMQP, httpPort), 0o600))
@@ -54,7 +56,11 @@ func StartRabbitMQ(t testing.TB, prefix string) Addresses {
 	)
 	start := func(program string, listeners ...string) {
 		cmd, out := exec.Command(filepath.Join(prefix, program)), newOutput()
-		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = dir, env, out, out, stopTimeout
+		cmd.Dir = dir
+		cmd.Env = env
+		cmd.Stdout = out
+		cmd.Stderr = out
+		cmd.WaitDelay = stopTimeout
 		dieWithParent(cmd)
 		Must(t, cmd.Start())
 		t.Cleanup(func() {

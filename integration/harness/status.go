@@ -313,7 +313,8 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 			}
 			groups := map[uint32][]Checksum{}
 			for _, s := range sums.Checksums {
-				if groups[s.Group] = append(groups[s.Group], s); s.Topic != "" {
+				groups[s.Group] = append(groups[s.Group], s)
+				if s.Topic != "" {
 					partitions++
 				}
 			}

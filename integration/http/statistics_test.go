@@ -264,7 +264,8 @@ func TestMonitoringEndpointsCheckAccess(t *testing.T) {
 	}
 	own := `rabbitmq_queue_messages{queue="a\"b\\c",vhost="` + name + `"} 0`
 	page := users["management"].must(t, "GET", "/metrics/per-object", "")
-	if wantLines(t, page, own); strings.Contains(page, `vhost="/"`) {
+	wantLines(t, page, own)
+	if strings.Contains(page, `vhost="/"`) {
 		t.Errorf("a management user sees another virtual host:\n%s", page)
 	}
 	wantLines(t, users["monitoring"].must(t, "GET", "/metrics/per-object", ""), own, `rabbitmq_queue_messages{queue="`+name+`",vhost="/"} 0`)

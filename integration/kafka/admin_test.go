@@ -34,7 +34,8 @@ func wantValues(t *testing.T, who, want string, next func() []byte) {
 	for range want {
 		got = append(got, next()...)
 	}
-	if slices.Sort(got); string(got) != want {
+	slices.Sort(got)
+	if string(got) != want {
 		t.Errorf("%s received records of partitions %s, want %s", who, got, want)
 	}
 }
@@ -96,7 +97,8 @@ func TestCreatePartitionsOnQueues(t *testing.T) {
 	queue, topic := harness.Name("queue"), harness.Name("topic")
 	harness.Declare(t, ch, queue)
 	grown, err := adm.UpdatePartitions(ctx, 2, queue)
-	if must(t, err); !errors.Is(grown.Error(), kerr.PolicyViolation) {
+	must(t, err)
+	if !errors.Is(grown.Error(), kerr.PolicyViolation) {
 		t.Errorf("growing a queue: got %v, want POLICY_VIOLATION", grown.Error())
 	}
 
@@ -119,7 +121,9 @@ func TestCreatePartitionsOnQueues(t *testing.T) {
 // Priorities apply within an added partition.
 func TestCreatePartitionsOnPriorityQueue(t *testing.T) {
 	t.Parallel()
-	ctx, adm, topic := limited(t), admin(t, shared), harness.Name("topic")
+	ctx := limited(t)
+	adm := admin(t, shared)
+	topic := harness.Name("topic")
 	_, err := adm.CreateTopic(ctx, 1, 1, nil, topic)
 	must(t, err)
 	_, ch := shared.DialAMQP(t)

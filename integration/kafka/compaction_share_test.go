@@ -60,7 +60,8 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 				r.Ack(kgo.AckAccept)
 			}
 		}
-		if must(t, cl.FlushAcks(f.ctx)); !maps.Equal(got, want) {
+		must(t, cl.FlushAcks(f.ctx))
+		if !maps.Equal(got, want) {
 			t.Fatalf("offsets by key with max_records %d: got %v, want %v", limit, got, want)
 		}
 		until(t, "the group has no lag", func() bool { return f.position(0) == [2]int64{end, 0} })

@@ -55,7 +55,8 @@ func readTo(ctx context.Context, at harness.Addresses, topic string, last int64,
 			return err
 		}
 		for r := range fetches.RecordsAll() {
-			if fn(r); r.Offset >= last {
+			fn(r)
+			if r.Offset >= last {
 				return nil
 			}
 		}
@@ -188,7 +189,8 @@ func TestCompactionAndQueues(t *testing.T) {
 	must(t, err)
 	for _, want := range []string{"4", "5"} {
 		d := harness.Receive(t, deliveries)
-		if must(t, d.Ack(false)); string(d.Body) != want {
+		must(t, d.Ack(false))
+		if string(d.Body) != want {
 			t.Errorf("the late group got %q, want %q", d.Body, want)
 		}
 	}
@@ -253,7 +255,8 @@ func (c *changelog) verifier() func(context.Context, harness.Addresses) (int, er
 			records, err = 0, nil
 			var wrong error
 			if err = errors.Join(readTo(ctx, at, c.topic, last, func(r *kgo.Record) {
-				if records++; int64(binary.BigEndian.Uint64(r.Value)) != r.Offset {
+				records++
+				if int64(binary.BigEndian.Uint64(r.Value)) != r.Offset {
 					wrong = fmt.Errorf("offset %d holds the value of offset %d", r.Offset, binary.BigEndian.Uint64(r.Value))
 				}
 				got[binary.BigEndian.Uint64(r.Key)] = r.Offset
@@ -360,7 +363,8 @@ func benchmarkCompaction(b *testing.B, keys int) {
 		reader.Go(func() { _, readErr = verify(ctx, node.Addresses) })
 		err := log.write(ctx, node.Addresses, 3*keys)
 		reader.Wait()
-		if must(b, errors.Join(err, readErr)); round == 1 {
+		must(b, errors.Join(err, readErr))
+		if round == 1 {
 			crash()
 		}
 	}
@@ -379,7 +383,9 @@ func benchmarkCompaction(b *testing.B, keys int) {
 		var size int64
 		dirs.Each(func(d kadm.DescribedLogDir) { size += d.Size() })
 		if onDisk := segmentBytes(b, node.Dir); size != partition || onDisk != files {
-			partition, files, changed = size, onDisk, time.Now()
+			partition = size
+			files = onDisk
+			changed = time.Now()
 		}
 		return time.Since(changed) > 15*time.Second
 	})

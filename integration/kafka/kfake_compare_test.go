@@ -162,7 +162,8 @@ func (c *comparison) flatten(s *side, out map[string]string, path string, v refl
 	case field == "RecordBatches" || field == "Records":
 		out[path] = s.batches(v.Bytes())
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Struct:
-		if out[path] = "list"; field == "AbortedTransactions" && v.IsNil() {
+		out[path] = "list"
+		if field == "AbortedTransactions" && v.IsNil() {
 			out[path] = "null"
 		}
 		for i := range v.Len() {
@@ -231,7 +232,8 @@ func (s *side) batches(b []byte) string {
 		size := 12 + binary.BigEndian.Uint32(b[8:])
 		var batch kmsg.RecordBatch
 		must(s.t, batch.ReadFrom(b[:size]))
-		if batch.PartitionLeaderEpoch -= s.epoch; batch.ProducerID >= 0 {
+		batch.PartitionLeaderEpoch -= s.epoch
+		if batch.ProducerID >= 0 {
 			batch.ProducerID, batch.CRC = batch.ProducerID-s.producer, 0
 		}
 		batch.Records = binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(batch.Records))

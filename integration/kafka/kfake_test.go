@@ -245,9 +245,12 @@ func (c *comparison) records() {
 		c.t.Helper()
 		c.check(step, func(s *side) kmsg.Request {
 			req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
-			p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, 1<<20
+			p.Partition = partition
+			p.FetchOffset = offset
+			p.PartitionMaxBytes = 1 << 20
 			req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, TopicID: s.id(topic), Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-			if req.MaxWaitMillis = 1; change != nil {
+			req.MaxWaitMillis = 1
+			if change != nil {
 				change(s, req)
 			}
 			return req
@@ -341,7 +344,9 @@ func (c *comparison) describe(step, group string) {
 }
 
 func (c *comparison) offsets() {
-	t, missing, group := c.prefix+"t", c.prefix+"missing", c.prefix+"manual"
+	t := c.prefix + "t"
+	missing := c.prefix + "missing"
+	group := c.prefix + "manual"
 	c.describe("missing group", group)
 	c.fetchOffsets("missing group", group, t)
 	c.deleteOffset("missing group", group, t)
@@ -499,7 +504,9 @@ func (c *comparison) staticMember() {
 	static := func(userData string) func(*kmsg.JoinGroupRequest) {
 		return func(req *kmsg.JoinGroupRequest) {
 			subscription := kmsg.ConsumerMemberMetadata{Topics: []string{c.prefix + "t"}, UserData: []byte(userData)}
-			req.Group, req.InstanceID, req.Protocols[0].Metadata = g, instance, subscription.AppendTo(nil)
+			req.Group = g
+			req.InstanceID = instance
+			req.Protocols[0].Metadata = subscription.AppendTo(nil)
 		}
 	}
 	c.join("static", "old", static("before"))
@@ -566,7 +573,9 @@ func (c *comparison) deleteRecords() {
 }
 
 func (c *comparison) shareGroups() {
-	t, g, member := c.prefix+"shared", c.prefix+"share", "member"
+	t := c.prefix + "shared"
+	g := c.prefix + "share"
+	member := "member"
 	for _, s := range c.sides {
 		s.request(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &t}}})
 		s.produce(t, 0, makeBatch(baseTime, "a", "b", "c"))

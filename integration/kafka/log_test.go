@@ -121,7 +121,8 @@ func TestWakeUpLatency(t *testing.T) {
 		took = append(took, time.Since(sent))
 	}
 	slices.Sort(took)
-	if t.Logf("produce to consume: median %v, slowest %v", took[10], took[19]); took[10] > time.Second {
+	t.Logf("produce to consume: median %v, slowest %v", took[10], took[19])
+	if took[10] > time.Second {
 		t.Error("fetches are not woken")
 	}
 }

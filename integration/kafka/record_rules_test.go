@@ -32,7 +32,9 @@ func TestEveryInvalidRecordIsNamed(t *testing.T) {
 	ctx, cl := limited(t), shared.DialKafka(t)
 	topic := configuredTopic(ctx, t, kadm.NewClient(cl), "cleanup.policy", "compact")
 	now := time.Now().UnixMilli()
-	valid, noKey, late := record.Record{Key: []byte("k"), Timestamp: now}, record.Record{Timestamp: now}, record.Record{Key: []byte("k"), Timestamp: now * 1000}
+	valid := record.Record{Key: []byte("k"), Timestamp: now}
+	noKey := record.Record{Timestamp: now}
+	late := record.Record{Key: []byte("k"), Timestamp: now * 1000}
 	var first10000 []int32
 	for i := range int32(10_000) {
 		first10000 = append(first10000, i)
@@ -79,7 +81,8 @@ func TestLogAppendTimeAppliesToAllProtocols(t *testing.T) {
 	before := time.Now().Add(-time.Second) // the broker's clock may be rounded
 	yesterday := before.Add(-24 * time.Hour).Truncate(time.Second)
 	confirm, err := ch.PublishWithDeferredConfirm("amq.direct", key, false, false, amqp.Publishing{Timestamp: yesterday})
-	if must(t, err); !confirm.Wait() {
+	must(t, err)
+	if !confirm.Wait() {
 		t.Fatal("the AMQP message was refused, want a confirm")
 	}
 	harness.WaitToken(t, shared.DialMQTT(t, harness.Name("device")).Publish(appendTime, 1, false, "m"))
@@ -93,7 +96,8 @@ func TestLogAppendTimeAppliesToAllProtocols(t *testing.T) {
 		t.Errorf("CreateTime: got %v of type %d, want %v of type 0", r.Timestamp, r.Attrs.TimestampType(), yesterday)
 	}
 	found, err := adm.ListOffsetsAfterMilli(ctx, before.UnixMilli(), appendTime)
-	if must(t, err); found[appendTime][0].Offset != 0 {
+	must(t, err)
+	if found[appendTime][0].Offset != 0 {
 		t.Errorf("lookup by append time: got offset %d, want 0", found[appendTime][0].Offset)
 	}
 	if d, ok, err := ch.Get(appendTime, true); err != nil || !ok || !d.Timestamp.Equal(yesterday) {

@@ -158,8 +158,12 @@ func (m *shareMember) request(req kmsg.Request) kmsg.Response {
 // fetchRequest returns the session's next request for the partitions.
 func (m *shareMember) fetchRequest(records int32, wait time.Duration, partitions ...int32) *kmsg.ShareFetchRequest {
 	req := kmsg.NewPtrShareFetchRequest()
-	req.GroupID, req.MemberID, req.ShareSessionEpoch = &m.group, &m.member, m.epoch
-	req.MaxRecords, req.MaxBytes, req.MaxWaitMillis = records, 1<<20, int32(wait.Milliseconds())
+	req.GroupID = &m.group
+	req.MemberID = &m.member
+	req.ShareSessionEpoch = m.epoch
+	req.MaxRecords = records
+	req.MaxBytes = 1 << 20
+	req.MaxWaitMillis = int32(wait.Milliseconds())
 	req.Topics = []kmsg.ShareFetchRequestTopic{{TopicID: m.id}}
 	for _, p := range partitions {
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p})
@@ -219,7 +223,10 @@ func (m *shareMember) wantNothing() {
 func (m *shareMember) ack(first, last int64, types ...int8) int16 {
 	m.t.Helper()
 	req := kmsg.NewPtrShareAcknowledgeRequest()
-	req.GroupID, req.MemberID, req.ShareSessionEpoch, req.IsRenewAck = &m.group, &m.member, m.epoch, slices.Contains(types, renew)
+	req.GroupID = &m.group
+	req.MemberID = &m.member
+	req.ShareSessionEpoch = m.epoch
+	req.IsRenewAck = slices.Contains(types, renew)
 	req.Topics = []kmsg.ShareAcknowledgeRequestTopic{{TopicID: m.id, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
 		AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: first, LastOffset: last, AcknowledgeTypes: types}},
 	}}}}

@@ -135,7 +135,8 @@ func TestDescribeConfigsWithEmptyKeyListReturnsAll(t *testing.T) {
 		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{}},
 	}}
 	resp, err := req.RequestWith(ctx, cl)
-	if must(t, err); len(resp.Resources[0].Configs) < 30 {
+	must(t, err)
+	if len(resp.Resources[0].Configs) < 30 {
 		t.Errorf("got %d configs, want all", len(resp.Resources[0].Configs))
 	}
 }
@@ -233,7 +234,8 @@ func TestTimeLookupIgnoresStatedMaxTimestamp(t *testing.T) {
 		t.Errorf("log append time with CreateTime: got %d, want -1", got)
 	}
 	found, err := adm.ListOffsetsAfterMilli(ctx, 1005, topic)
-	if must(t, err); found[topic][0].Offset != 1 || found[topic][0].Timestamp != 1020 {
+	must(t, err)
+	if found[topic][0].Offset != 1 || found[topic][0].Timestamp != 1020 {
 		t.Errorf("lookup by time: got %+v, want offset 1 at 1020", found[topic][0])
 	}
 	consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(topic)), 3) // verifies the rewritten CRC

@@ -47,7 +47,8 @@ func TestConfigCheck(t *testing.T) {
 	if code != 1 || strings.Count(out, "\n") != 6 || !strings.Contains(complaints, "configuration problems found: 6") {
 		t.Errorf("exit code %d\n%s%s", code, out, complaints)
 	}
-	if out, complaints, code = command(t, nil, "config", "check"); code != 0 || out != "ok\n" {
+	out, complaints, code = command(t, nil, "config", "check")
+	if code != 0 || out != "ok\n" {
 		t.Errorf("the defaults: exit code %d\n%s%s", code, out, complaints)
 	}
 }
@@ -88,7 +89,8 @@ func TestConfigShow(t *testing.T) {
 	if v := all["admin"]["user"]; code != 0 || v.Value != "root" || v.From != "environment" {
 		t.Errorf("exit code %d, %+v", code, v)
 	}
-	if _, _, code = command(t, nil, "config", "show", "-o", "xml"); code != 2 {
+	_, _, code = command(t, nil, "config", "show", "-o", "xml")
+	if code != 2 {
 		t.Errorf("another format: exit code %d", code)
 	}
 }

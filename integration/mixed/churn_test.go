@@ -176,7 +176,8 @@ func (c *churn) consumeAMQP(at harness.Addresses) {
 		} else {
 			err = d.Reject(outcome == kgo.AckRelease)
 		}
-		if left--; left == 0 || err != nil {
+		left--
+		if left == 0 || err != nil {
 			return
 		}
 	}

@@ -141,7 +141,8 @@ func read(t *testing.T, in *bufio.Reader, kind byte) []byte {
 		n, err := in.ReadByte()
 		harness.Must(t, err)
 		size |= int(n&0x7f) << shift
-		if shift += 7; n < 0x80 {
+		shift += 7
+		if n < 0x80 {
 			break
 		}
 	}

@@ -221,7 +221,9 @@ func TestOneGroupAcrossProtocols(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	declareQueue(t, ch)
 	y := newAckCounter()
-	y.members, y.of, y.least = 3, n, n*15/100
+	y.members = 3
+	y.of = n
+	y.least = n * 15 / 100
 	consumeMQTT(t, b, "$share/"+queue+"/"+queue, y)
 	consumeMQTT(t, b, "$queue/"+queue, y)
 	consumeAMQP(t, ch, 100, y, "amqp")

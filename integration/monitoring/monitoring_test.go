@@ -96,7 +96,8 @@ func startPrometheus(t *testing.T, target string) string {
 	cmd.Dir, cmd.Stderr = dir, &log
 	harness.Must(t, cmd.Start())
 	t.Cleanup(func() {
-		if _ = cmd.Wait(); t.Failed() {
+		_ = cmd.Wait()
+		if t.Failed() {
 			t.Log(log.String())
 		}
 	})

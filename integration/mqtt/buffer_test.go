@@ -70,7 +70,9 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 		const count = 300
 		req := clean(wire.V5)
 		req.ReceiveMaximum = 10
-		pub, sub, healthy := open(t, pubAt, clean(wire.V5)), open(t, subAt, req), open(t, subAt, clean(wire.V5))
+		pub := open(t, pubAt, clean(wire.V5))
+		sub := open(t, subAt, req)
+		healthy := open(t, subAt, clean(wire.V5))
 		sub.subscribe(wire.Filter{Name: "t", QoS: 1})
 		healthy.subscribe(wire.Filter{Name: "t", QoS: 1})
 		for i := range count {

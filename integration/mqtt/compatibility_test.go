@@ -143,7 +143,9 @@ func TestRetainedDeliveryResumesWithSession(t *testing.T) {
 		defer publisher.retain(1, "resumes/"+name, "")
 	}
 	req := v5("retained-resumes")
-	req.ReceiveMaximum, req.SessionExpiry, req.Clean = 1, 60, false
+	req.ReceiveMaximum = 1
+	req.SessionExpiry = 60
+	req.Clean = false
 	p := open(t, shared, req)
 	p.subscribe(wire.Filter{Name: "resumes/#", QoS: 1})
 	all := series(0, 5)

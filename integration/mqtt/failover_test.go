@@ -25,7 +25,9 @@ func startCluster(t *testing.T, args ...string) *harness.Cluster {
 // acked.
 func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomic.Int64) int {
 	const window = 20
-	waits, done, n := map[uint16]bool{}, 0, 0
+	waits := map[uint16]bool{}
+	done := 0
+	n := 0
 	for {
 		stop := false
 		select {
@@ -65,7 +67,9 @@ func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomi
 
 // drainer acks messages until it has received want distinct ones.
 func drainer(p *peer, want <-chan int) {
-	seen, missing, most := map[string]int{}, -1, -1
+	seen := map[string]int{}
+	missing := -1
+	most := -1
 	for missing < 0 || len(seen) < missing {
 		if missing < 0 {
 			select {
@@ -187,7 +191,10 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		}
 		harness.Wait(t, harness.Timeout, fmt.Sprint("readiness is ", ready), func() bool { return (nodes[0].Get("/health/ready", nil) == nil) == ready })
 	}
-	c, other, old, oldest := open(t, at, v5("c")), open(t, at, v5("o")), open(t, at, clean(wire.V311)), open(t, at, clean(wire.V311))
+	c := open(t, at, v5("c"))
+	other := open(t, at, v5("o"))
+	old := open(t, at, clean(wire.V311))
+	oldest := open(t, at, clean(wire.V311))
 	sub := open(t, at, v5("s"))
 	sub.subscribe(wire.Filter{Name: "t", QoS: 1})
 	setQuorum(false)

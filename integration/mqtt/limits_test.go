@@ -31,7 +31,10 @@ func (p *peer) mustSubscribe(filter string, qos byte) {
 func TestLongestNamesSurviveRestart(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
-	exact, kept, cleared, last := longest("exact/"), longest("kept/"), longest("cleared/"), longest("will/")
+	exact := longest("exact/")
+	kept := longest("kept/")
+	cleared := longest("cleared/")
+	last := longest("will/")
 	wildcard, share := longest("wild/")[:65533]+"/#", longest("$share/g/shared/")
 	topics := []string{exact, wildcard[:65534] + "a", strings.TrimPrefix(share, "$share/g/")}
 	session := v5(strings.Repeat("c", 8192))

@@ -17,10 +17,12 @@ func TestEmptyClientID(t *testing.T) {
 	if a.Code != 0 || a.AssignedClientID == "" {
 		t.Errorf("CONNACK %+v, want an assigned client ID", a)
 	}
-	if _, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311, Clean: true}); a.Code != 0 {
+	_, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311, Clean: true})
+	if a.Code != 0 {
 		t.Errorf("CONNACK %+v, want success", a)
 	}
-	if _, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311}); a.Code != 2 {
+	_, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311})
+	if a.Code != 2 {
 		t.Errorf("CONNACK %+v, want code 2", a)
 	}
 }
@@ -38,7 +40,10 @@ func TestPasswordsAreChecked(t *testing.T) {
 		{wire.V311, "nobody", "x", 4},
 	} {
 		req := clean(c.version)
-		req.HasUser, req.User, req.HasPassword, req.Password = true, c.user, true, []byte(c.password)
+		req.HasUser = true
+		req.User = c.user
+		req.HasPassword = true
+		req.Password = []byte(c.password)
 		if _, a := connect(t, shared, req); a.Code != c.want {
 			t.Errorf("version %d, user %s: unexpected CONNACK %+v", c.version, c.user, a)
 		}
@@ -84,7 +89,8 @@ func TestSessionKept(t *testing.T) {
 		p.quiet()
 		p.bye()
 		req.Clean = true
-		if p, a = connect(t, shared, req); a.SessionPresent {
+		p, a = connect(t, shared, req)
+		if a.SessionPresent {
 			t.Error("session present after a clean start")
 		}
 		pub.publish(topic, "nobody")

@@ -141,7 +141,10 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 	}
 	device := func(id string) *peer {
 		req := v5(id)
-		req.HasUser, req.User, req.HasPassword, req.Password = true, "other:device", true, []byte("secret")
+		req.HasUser = true
+		req.User = "other:device"
+		req.HasPassword = true
+		req.Password = []byte("secret")
 		return open(t, b.Addresses, req)
 	}
 	p := device("watcher")

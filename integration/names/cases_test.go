@@ -36,7 +36,9 @@ func (u user) subscribers(t *testing.T, name string) []*session {
 // refused. It returns when a later message has been dead-lettered too.
 func (u user) deadLetter(t *testing.T, exchange, key string) {
 	t.Helper()
-	source, marker, done := harness.Name("source"), harness.Name("marker"), harness.Name("done")
+	source := harness.Name("source")
+	marker := harness.Name("marker")
+	done := harness.Name("done")
 	expireTo := func(exchange, key string) amqp.Table {
 		return amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": key}
 	}

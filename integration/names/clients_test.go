@@ -148,7 +148,9 @@ func (u user) produce(t *testing.T, name, body string) error {
 // fetch returns all records of a topic, or none if that is refused.
 func (u user) fetch(t *testing.T, name string) (bodies []string) {
 	t.Helper()
-	ctx, topic, client := limited(t), kafkaName(name), u.kafka(t)
+	ctx := limited(t)
+	topic := kafkaName(name)
+	client := u.kafka(t)
 	starts, err := kadm.NewClient(client).ListStartOffsets(ctx, topic)
 	if refusal(t, errors.Join(err, starts.Error())) != nil {
 		return nil

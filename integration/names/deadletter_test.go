@@ -140,7 +140,9 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 		},
 	} {
 		t.Run(way, func(t *testing.T) {
-			u, source, name := unlimitedUser(t), harness.Name("source"), harness.Name("door")
+			u := unlimitedUser(t)
+			source := harness.Name("source")
+			name := harness.Name("door")
 			devices := []*session{full.subscriber(t, name, true), full.subscriber(t, name, false)}
 			send := func(body string) {
 				harness.PublishConfirmed(t, u.channel(t), "", source, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"x-delay": 10}})

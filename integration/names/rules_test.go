@@ -60,7 +60,9 @@ func TestSharedNameRules(t *testing.T) {
 		for _, producer := range creators {
 			for _, subscriber := range []actor{admin, device} {
 				for _, subscribe := range []use{subscribeClean, subscribePersistent, subscribeShared} {
-					a, k, m := step{declarer, declare}, step{producer, produce}, step{subscriber, subscribe}
+					a := step{declarer, declare}
+					k := step{producer, produce}
+					m := step{subscriber, subscribe}
 					orders = append(orders, [][]step{{a, k, m}, {a, m, k}, {k, a, m}, {k, m, a}, {m, a, k}, {m, k, a}}...)
 				}
 			}
@@ -133,7 +135,8 @@ func (s *scenario) apply(t *testing.T, st step) {
 	}
 	if len(s.creators) > 0 {
 		before := s.retention
-		if s.retention = retention(t, s.name); s.retention < before || s.retention == 0 {
+		s.retention = retention(t, s.name)
+		if s.retention < before || s.retention == 0 {
 			t.Errorf("rule 4: retention after %v: got %v, want more than 0 and at least %v", st, s.retention, before)
 		}
 	}

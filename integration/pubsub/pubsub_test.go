@@ -176,7 +176,8 @@ func TestWrongPassword(t *testing.T) {
 	b := harness.Start(t, "--access-max-delay", "100ms") // failed logins delay later ones
 	for protocol, server := range map[string]string{"amqp": b.AMQP, "mqtt": b.MQTT, "kafka": b.Kafka} {
 		out := harness.ExpectOutput(t, 1, []string{"pub", "-p", protocol, "-s", server, "--user", "guest", "--password", "wrong", "q", "m"})
-		if out = strings.ToLower(out); !strings.Contains(out, "log in") && !strings.Contains(out, "authentication") {
+		out = strings.ToLower(out)
+		if !strings.Contains(out, "log in") && !strings.Contains(out, "authentication") {
 			t.Errorf("%s: got %q, want a login error", protocol, out)
 		}
 	}

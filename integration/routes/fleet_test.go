@@ -174,7 +174,9 @@ func TestFleet(t *testing.T) {
 	harness.Must(t, err)
 	_, ch := b.DialAMQP(t)
 	deliveries := consume(t, ch, "alerts")
-	inKafka, inQueue, partitions := map[string]bool{}, map[string]bool{}, map[int32]bool{}
+	inKafka := map[string]bool{}
+	inQueue := map[string]bool{}
+	partitions := map[int32]bool{}
 	for _, r := range records {
 		inKafka[string(r.Value)], partitions[r.Partition] = true, true
 		inQueue[string(harness.Receive(t, deliveries).Body)] = true

@@ -152,7 +152,9 @@ func TestFullQueueBlocksWithoutDuplicates(t *testing.T) {
 func TestRouteHasItsUsersCurrentPermissions(t *testing.T) {
 	t.Parallel()
 	name := harness.Name("rights")
-	admin, user, producer := guest(t, shared), api{t, shared, name}, shared.DialKafka(t)
+	admin := guest(t, shared)
+	user := api{t, shared, name}
+	producer := shared.DialKafka(t)
 	grant := func(write, read string) {
 		admin.must("PUT", "permissions/%2F/"+name, object{"configure": "^$", "write": write, "read": read})
 	}
@@ -210,7 +212,9 @@ func TestClientsCannotUseTheGroupOfARoute(t *testing.T) {
 
 func TestDefinitions(t *testing.T) {
 	t.Parallel()
-	a, from, to := guest(t, shared), harness.Name("from"), harness.Name("to")
+	a := guest(t, shared)
+	from := harness.Name("from")
+	to := harness.Name("to")
 	for _, vhost := range []string{from, to} {
 		a.must("PUT", "vhosts/"+vhost, object{})
 		a.must("PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})

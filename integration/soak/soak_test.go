@@ -71,7 +71,9 @@ func TestSoak(t *testing.T) {
 	w, measured := newWorkload(t, b), resources(t, b)
 
 	// The amount of work is fixed, so a slow machine takes longer but tests the same.
-	rounds, start, pace := int(*duration/roundInterval), time.Now(), time.Tick(roundInterval)
+	rounds := int(*duration / roundInterval)
+	start := time.Now()
+	pace := time.Tick(roundInterval)
 	for round := range rounds {
 		<-pace
 		w.run(round)

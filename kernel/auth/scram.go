@@ -99,7 +99,9 @@ func (s *Scram) First(msg []byte, find func(user string) (key kernel.ScramKey, k
 	if authz, ok := saslName(strings.TrimPrefix(authorization(header), "a=")); !ok || authz != "" && authz != name {
 		return nil, scramError("acting for another user is not supported")
 	}
-	s.user, s.header, s.nonce = name, header, nonce+s.nonce
+	s.user = name
+	s.header = header
+	s.nonce = nonce + s.nonce
 	s.key, s.known = find(name)
 	challenge := fmt.Sprintf("r=%s,s=%s,i=%d", s.nonce, base64.StdEncoding.EncodeToString(s.key.Salt), s.key.Iterations)
 	s.transcript = string(bare) + "," + challenge + ","

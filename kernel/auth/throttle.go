@@ -157,7 +157,8 @@ func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr) (*At
 	defer t.mu.Unlock()
 	a.own, a.client = t.touch(&t.pairs, a.pair, now), t.touch(&t.clients, origin{addr: a.pair.addr}, now)
 	_, a.known = t.known.get(a.pair, now)
-	if a.queue = a.client; a.known {
+	a.queue = a.client
+	if a.known {
 		a.queue = a.own
 	}
 	waited, err := t.admit(ctx, a)
@@ -176,7 +177,8 @@ func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration,
 			break
 		}
 		if delay := t.delay(a); delay > waited {
-			if a.release(); !t.mayDelay(a) {
+			a.release()
+			if !t.mayDelay(a) {
 				break
 			}
 			if waited == 0 {
@@ -327,7 +329,9 @@ func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 		r.count(now)
 		t.clients.put(origin{addr: a.pair.addr}, r, now)
 		if t.limits.BanAfter > 0 && r.failures >= t.limits.BanAfter {
-			r.failures, r.banned, banned = t.limits.BanAfter*3/4, now.Add(t.limits.BanTime), true
+			r.failures = t.limits.BanAfter * 3 / 4
+			r.banned = now.Add(t.limits.BanTime)
+			banned = true
 			t.stats.Bans.Add(1)
 		}
 	}
@@ -457,7 +461,9 @@ func (g *generations[V]) get(s origin, now time.Time) (v V, ok bool) {
 
 func (g *generations[V]) put(s origin, v V, now time.Time) {
 	if _, there := g.now[s]; !there && len(g.now) >= g.entries {
-		g.before, g.now, g.since = g.now, map[origin]V{}, now
+		g.before = g.now
+		g.now = map[origin]V{}
+		g.since = now
 	}
 	g.now[s] = v
 }
@@ -465,8 +471,12 @@ func (g *generations[V]) put(s origin, v V, now time.Time) {
 func (g *generations[V]) rotate(now time.Time) {
 	switch age := now.Sub(g.since); {
 	case age >= 2*g.life:
-		g.before, g.now, g.since = nil, map[origin]V{}, now
+		g.before = nil
+		g.now = map[origin]V{}
+		g.since = now
 	case age >= g.life:
-		g.before, g.now, g.since = g.now, map[origin]V{}, now
+		g.before = g.now
+		g.now = map[origin]V{}
+		g.since = now
 	}
 }

@@ -65,7 +65,8 @@ func TestLoginBeforeCatchUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		cluster := node.Cluster{Listen: l.Addr().String(), Heartbeat: time.Second}
-		if _ = l.Close(); i > 0 {
+		_ = l.Close()
+		if i > 0 {
 			cluster.Join = []string{configs[0].Cluster.Listen}
 		}
 		configs = append(configs, Config{DataDir: t.TempDir(), NodeID: fmt.Sprint(i + 1), Logger: zerolog.New(out), Cluster: cluster})

@@ -122,7 +122,9 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 
 // startServices creates the services, each after those that it calls.
 func (b *Broker) startServices() {
-	n, cfg, discards := b.Node, &b.cfg, b.Node.Discards
+	n := b.Node
+	cfg := &b.cfg
+	discards := b.Node.Discards
 	router := rpc.NewRouter(n.ID(), locator{n, b.View})
 	n.ServeBroker(router.Handle)
 	b.View.Watch(b.onCatalog)

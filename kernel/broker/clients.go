@@ -29,7 +29,9 @@ type clients struct {
 
 func (s *clients) init(log zerolog.Logger) {
 	s.log, s.closing = log, make(chan struct{})
-	s.byID, s.byTenant, s.byUser = map[kernel.ConnectionID]*Conn{}, map[string]int64{}, map[string]map[*Conn]struct{}{}
+	s.byID = map[kernel.ConnectionID]*Conn{}
+	s.byTenant = map[string]int64{}
+	s.byUser = map[string]map[*Conn]struct{}{}
 }
 
 // nextID returns an unused connection ID. The sequence number wraps around.
@@ -65,10 +67,12 @@ func (s *clients) remove(c *Conn) {
 	defer s.mu.Unlock()
 	delete(s.byID, c.ID())
 	if id := c.Identity(); !c.Info().Request {
-		if s.byTenant[id.Tenant]--; s.byTenant[id.Tenant] == 0 {
+		s.byTenant[id.Tenant]--
+		if s.byTenant[id.Tenant] == 0 {
 			delete(s.byTenant, id.Tenant)
 		}
-		if delete(s.byUser[id.User], c); len(s.byUser[id.User]) == 0 {
+		delete(s.byUser[id.User], c)
+		if len(s.byUser[id.User]) == 0 {
 			delete(s.byUser, id.User)
 		}
 	}

@@ -26,7 +26,9 @@ type peer struct{ *Broker }
 func openPeer(t *testing.T, dir, id, address, join string) *peer {
 	t.Helper()
 	b := open(t, dir, func(cfg *Config) {
-		cfg.NodeID, cfg.Logger, cfg.Cluster = id, zerolog.Nop(), node.Cluster{Listen: address, Heartbeat: time.Second, Rejoin: true}
+		cfg.NodeID = id
+		cfg.Logger = zerolog.Nop()
+		cfg.Cluster = node.Cluster{Listen: address, Heartbeat: time.Second, Rejoin: true}
 		if join != "" {
 			cfg.Cluster.Join = []string{join}
 		}

@@ -180,7 +180,8 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 		must(t, b.Topology.DropTenant(soon(t), "two"))
 		armed.Store(false)
 		shut(t, b)
-		if crashed = left.Load() != nil; !crashed {
+		crashed = left.Load() != nil
+		if !crashed {
 			break
 		}
 		b = open(t, "/node", func(c *Config) { c.FS = left.Load() })

@@ -338,7 +338,8 @@ func TestProvisional(t *testing.T) {
 	p.exchange("", "taken", "1")
 	_, in := consume(t, c, "taken", kernel.ConsumerOptions{AutoSettle: true}, 5)
 	in.wait(t, 1)
-	if kt, _ = c.Topic("taken"); !kt.ExpiresAt.IsZero() {
+	kt, _ = c.Topic("taken")
+	if !kt.ExpiresAt.IsZero() {
 		t.Error("the queue expires although it has a consumer")
 	}
 }
@@ -547,7 +548,9 @@ func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 			refused, deleted := 0, 0
 			for round := range 60 {
 				declare(t, c, topology.QueueSpec{Name: "q", Durable: durable})
-				start, stop, sent := make(chan struct{}), make(chan struct{}), make(chan int)
+				start := make(chan struct{})
+				stop := make(chan struct{})
+				sent := make(chan int)
 				go func() {
 					p, n := publisher(t, other), 0
 					close(start)

@@ -131,7 +131,8 @@ func checkNode(t *testing.T, b *Broker, offset consumergroup.Offset, producer in
 	if info, err := c.Queue("$share/g/s/#"); err != nil || info.Ready != 1 {
 		t.Errorf("%+v, %v", info, err)
 	}
-	if _, present = sessionOf(t, connect(t, b), "temporary", false, 0); present {
+	_, present = sessionOf(t, connect(t, b), "temporary", false, 0)
+	if present {
 		t.Error("a session without expiry outlived the process")
 	}
 }
@@ -206,7 +207,8 @@ func TestDataDirectory(t *testing.T) {
 		t.Errorf("another node: %v", err)
 	}
 	cluster := b.Node.ClusterID()
-	if b = open(t, dir); b.Node.Identity.Node != "n1" || b.Node.ClusterID() != cluster {
+	b = open(t, dir)
+	if b.Node.Identity.Node != "n1" || b.Node.ClusterID() != cluster {
 		t.Errorf("node id %q, cluster id %q after %q", b.Node.Identity.Node, b.Node.ClusterID(), cluster)
 	}
 	shut(t, b)

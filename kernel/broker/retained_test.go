@@ -275,7 +275,8 @@ func TestRetainedCursorSurvivesFailover(t *testing.T) {
 	cursor := c.b.Retained.Open(c.Tenant(), "#")
 	next := func() (done bool) {
 		page, more, err := cursor.Next(1, 100, nil)
-		if got = append(got, page...); err != nil {
+		got = append(got, page...)
+		if err != nil {
 			wantCode(t, err, kernel.CodeUnavailable)
 		}
 		return !more

@@ -17,9 +17,13 @@ import (
 // restarts. The oldest messages are dropped, and other sessions on the same filter are
 // unaffected.
 func TestSessionBacklog(t *testing.T) {
-	clock, start, dir := &clockAt{}, time.Now(), t.TempDir()
+	clock := &clockAt{}
+	start := time.Now()
+	dir := t.TempDir()
 	limit := func(c *Config) { // the limits are checked every 10 ms, and the clock moves only when advanced
-		c.Now, c.Limits.Sessions.BacklogBytes, c.Limits.Sessions.BacklogAge = func() time.Time { return start.Add(time.Duration(clock.ahead.Load())) }, 5000, 640*time.Millisecond
+		c.Now = func() time.Time { return start.Add(time.Duration(clock.ahead.Load())) }
+		c.Limits.Sessions.BacklogBytes = 5000
+		c.Limits.Sessions.BacklogAge = 640 * time.Millisecond
 	}
 	b := open(t, dir, limit)
 	for _, id := range []string{"away", "reads"} {

@@ -48,7 +48,8 @@ func TestSessionHasAnOwner(t *testing.T) {
 		t.Errorf("alice's session: %v, %v", present, s.Resume())
 	}
 	detach(s, time.Hour)
-	if s, present = attach(t, connect(t, b), "dev", false, time.Hour); !present {
+	s, present = attach(t, connect(t, b), "dev", false, time.Hour)
+	if !present {
 		t.Error("an administrator could not take over the session")
 	}
 	detach(s, time.Hour)

@@ -61,7 +61,8 @@ func sessionStore(t testing.TB, b *Broker) *store.Replica {
 func storedSession(t testing.TB, b *Broker, id string) *sessionpb.Session {
 	t.Helper()
 	value, err := sessionStore(t, b).Get([]byte("s/" + kernel.SessionName(kernel.DefaultTenant, id)))
-	if must(t, err); value == nil {
+	must(t, err)
+	if value == nil {
 		return nil
 	}
 	r := &sessionpb.Session{}
@@ -295,11 +296,13 @@ func TestTakeover(t *testing.T) {
 	// Closing the connection detaches the session.
 	second.Close()
 	third := connect(t, b)
-	if _, present = attach(t, third, "c", false, 0); !present {
+	_, present = attach(t, third, "c", false, 0)
+	if !present {
 		t.Error("the session was not kept")
 	}
 	third.Close()
-	if _, present = attach(t, connect(t, b), "c", false, 0); present {
+	_, present = attach(t, connect(t, b), "c", false, 0)
+	if present {
 		t.Error("the session outlived its expiry of 0")
 	}
 }
@@ -424,7 +427,11 @@ func TestTakeoverStorm(t *testing.T) {
 
 func TestTakeoverRateLimit(t *testing.T) {
 	clock := &clockAt{}
-	b := open(t, t.TempDir(), func(c *Config) { c.Now, c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = clock.now, 1, 2 })
+	b := open(t, t.TempDir(), func(c *Config) {
+		c.Now = clock.now
+		c.Limits.Sessions.Takeovers = 1
+		c.Limits.Sessions.TakeoverBurst = 2
+	})
 	take := func() error {
 		c := connect(t, b)
 		_, _, err := c.AttachSession(soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() { go c.Close() })
@@ -529,7 +536,8 @@ func TestConcurrentAttachesShareCommits(t *testing.T) {
 			}
 		})
 	}
-	if wg.Wait(); t.Failed() {
+	wg.Wait()
+	if t.Failed() {
 		return
 	}
 	if n := b.Node.WAL.Stats().Syncs - before; n >= int64(len(sessions)) {

@@ -67,7 +67,9 @@ func TestTenants(t *testing.T) {
 func TestUsers(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
-	password, hash, bad := "pw", "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR", "?"
+	password := "pw"
+	hash := "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"
+	bad := "?"
 	for _, spec := range []users.UserSpec{
 		{}, {Name: "u", Password: &password, NoPassword: true}, {Name: "u", PasswordHash: &bad}, {Name: "u", Tags: []string{""}},
 	} {

@@ -106,7 +106,8 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	g.calls.RUnlock()
 
 	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now()}
-	if e.size = encodeAppend(&e.msg, a); e.size > maxAppendBytes {
+	e.size = encodeAppend(&e.msg, a)
+	if e.size > maxAppendBytes {
 		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
 	}
 	g.mu.Lock()
@@ -159,7 +160,8 @@ func (g *group) send() {
 			err = openErr
 		} else {
 			opened := time.Now()
-			if err = stream.run(); time.Since(opened) > stallTime {
+			err = stream.run()
+			if time.Since(opened) > stallTime {
 				served, retry = time.Now(), backoff{}
 			}
 		}

@@ -131,7 +131,8 @@ func TestUnreachableProcess(t *testing.T) {
 	const size = 8 << 20
 	n := 0
 	for g.Append(&Append{Targets: testTargets, Batch: make([]byte, size)}, &out, uint64(n)) == nil {
-		if n++; n > maxQueueBytes/size {
+		n++
+		if n > maxQueueBytes/size {
 			t.Fatalf("%d appends of %d bytes were queued, want a limit of %d bytes", n, size, maxQueueBytes)
 		}
 	}
@@ -186,7 +187,8 @@ func TestTargetsAreSentOnce(t *testing.T) {
 			}
 		}
 	}
-	if out.await(t, 2*sets); changes.Load() != sets {
+	out.await(t, 2*sets)
+	if changes.Load() != sets {
 		t.Errorf("the leader saw %d target sets, want %d", changes.Load(), sets)
 	}
 }

@@ -82,7 +82,8 @@ func (c *Client) group(loc kernel.Location) *group {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g = c.groups[loc]; g == nil {
+	g = c.groups[loc]
+	if g == nil {
 		maps.DeleteFunc(c.groups, func(_ kernel.Location, g *group) bool { return g.gone() })
 		g = &group{client: c, loc: loc, queue: appendQueue{wake: make(chan struct{}, 1)}}
 		c.groups[loc] = g

@@ -288,7 +288,8 @@ func reportsEnd(running bool, reason error) bool {
 func (m *consumer) finish(reason error) (a *attachment, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if first = !m.over; first {
+	first = !m.over
+	if first {
 		m.over, m.reason = true, reason
 		m.flush()
 		m.attached.broadcast()
@@ -367,7 +368,8 @@ func (a *attachment) Ended(reason error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if a.broken = true; m.at == a {
+	a.broken = true
+	if m.at == a {
 		go a.rejoin()
 	}
 }
@@ -479,7 +481,10 @@ func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 	var retry backoff
 	for start := time.Now(); time.Since(start) < m.group.client.leaderWait; {
 		m.mu.Lock()
-		a, over, reason, attached := m.at, m.over, m.reason, m.attached.wait()
+		a := m.at
+		over := m.over
+		reason := m.reason
+		attached := m.attached.wait()
 		m.mu.Unlock()
 		switch {
 		case reason != nil:

@@ -206,7 +206,8 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 }
 
 func (c *consumerServer) reply(r *datagrouppb.ConsumerRequest, reply *datagrouppb.ConsumerReply) {
-	if reply.CallId = r.CallId; r.CallId != 0 {
+	reply.CallId = r.CallId
+	if r.CallId != 0 {
 		c.emit(&datagrouppb.ConsumerEvent{Event: &datagrouppb.ConsumerEvent_Reply{Reply: reply}})
 	}
 }
@@ -243,7 +244,8 @@ func (m *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
 	c.mu.Lock()
 	proxy := m.proxy
 	// Withdrawn credit precedes the acks, which may requeue records; new credit follows them.
-	if m.credit += int(r.Credit); r.GetRecall() != nil {
+	m.credit += int(r.Credit)
+	if r.GetRecall() != nil {
 		m.credit = 0
 	}
 	if m.credit < m.given {

@@ -68,7 +68,8 @@ func (s *consumerStream) send(stream datagrouppb.Streams_ConsumeClient, c *Clien
 		s.mu.Lock()
 		n := min(len(s.out), maxRequests)
 		requests := s.out[:n:n]
-		if s.out = s.out[n:]; len(s.out) == 0 {
+		s.out = s.out[n:]
+		if len(s.out) == 0 {
 			s.out = nil
 		}
 		s.mu.Unlock()
@@ -180,7 +181,8 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 	if onReply != nil {
 		onReply(e.GetReply())
 	} else if e, ok := e.Event.(*datagrouppb.ConsumerEvent_Paused); ok {
-		if s.link.setPaused(e.Paused); e.Paused {
+		s.link.setPaused(e.Paused)
+		if e.Paused {
 			s.mu.Lock()
 			s.start(action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_PAUSED), nil)
 			s.mu.Unlock()
@@ -219,7 +221,10 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 func (s *consumerStream) end() {
 	s.mu.Lock()
 	consumers := s.consumers
-	s.ended, s.consumers, s.calls, s.out = true, nil, nil, nil
+	s.ended = true
+	s.consumers = nil
+	s.calls = nil
+	s.out = nil
 	s.mu.Unlock()
 	for _, m := range consumers {
 		m.close()

@@ -110,7 +110,8 @@ func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want.Remote = node != 0; !reflect.DeepEqual(q.joined()[0], want) {
+	want.Remote = node != 0
+	if !reflect.DeepEqual(q.joined()[0], want) {
 		t.Errorf("the leader got %+v, want %+v", q.joined()[0], want)
 	}
 	if got := m.ReplayStart(); !slices.Equal(got, []int64{11}) {

@@ -25,7 +25,8 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 		b := builders.Get().(*record.Builder)
 		b.Reset()
 		b.Append(a.Record)
-		if msg.Record = b.Bytes(); len(msg.Record) <= kernel.LargeDelivery {
+		msg.Record = b.Bytes()
+		if len(msg.Record) <= kernel.LargeDelivery {
 			msg.Record = bytes.Clone(msg.Record)
 			builders.Put(b)
 		}
@@ -155,7 +156,10 @@ func encodeDeliveries(batch []kernel.Delivery) *datagrouppb.Deliveries {
 	}
 	for i, d := range batch {
 		msg.Records = d.Record.AppendWire(msg.Records)
-		msg.Partitions[i], msg.Acquired[i], msg.Failed[i], msg.Redelivered[i] = d.Partition, d.Acquired, d.Failed, d.Redelivered
+		msg.Partitions[i] = d.Partition
+		msg.Acquired[i] = d.Acquired
+		msg.Failed[i] = d.Failed
+		msg.Redelivered[i] = d.Redelivered
 	}
 	return msg
 }

@@ -135,7 +135,8 @@ func (l *logReader) open(ctx context.Context, sourceOf func(kernel.Location) Log
 	l.logs = make([]Log, len(l.r.Parts))
 	for i := range l.r.Parts {
 		part := &l.r.Parts[i]
-		if part.Start, part.End = -1, -1; part.Err != nil {
+		part.Start, part.End = -1, -1
+		if part.Err != nil {
 			continue
 		}
 		if source := sourceOf(part.Location); source != nil {
@@ -213,7 +214,8 @@ func (l *logReader) admit(bytes int) {
 
 // readPart continues reading one partition. more reports that a limit stopped it.
 func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
-	if part.Start, part.End = p.Bounds(); part.Offset == part.End {
+	part.Start, part.End = p.Bounds()
+	if part.Offset == part.End {
 		return false
 	}
 	room := min(part.MaxBytes-part.Bytes, l.r.MaxBytes-l.total)
@@ -249,7 +251,9 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 	}
 	n := len(data) - at
 	part.Chunks = append(part.Chunks, [2]int{at, len(data)})
-	part.Offset, part.Bytes, part.Records = next, part.Bytes+n, part.Records+records
+	part.Offset = next
+	part.Bytes = part.Bytes + n
+	part.Records = part.Records + records
 	l.total, l.strict = l.total+n, true
 	more = part.Offset < part.End
 	part.End = max(part.End, part.Offset) // records may have been appended since Bounds
@@ -258,7 +262,10 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 
 // fail sets a partition's error and discards its chunks.
 func (part *LogPart) fail(err error) {
-	part.Err, part.Chunks, part.Bytes, part.Records = err, nil, 0, 0
+	part.Err = err
+	part.Chunks = nil
+	part.Bytes = 0
+	part.Records = 0
 	part.Start, part.End = -1, -1
 }
 
@@ -271,7 +278,9 @@ func stampRun(run []byte, epoch int32) (next int64, records int, ok bool) {
 			return 0, 0, false
 		}
 		batch.SetLeaderEpoch(epoch)
-		next, records, run = batch.LastOffset()+1, records+batch.Count(), rest
+		next = batch.LastOffset() + 1
+		records = records + batch.Count()
+		run = rest
 	}
 	return next, records, true
 }
@@ -306,7 +315,10 @@ func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts [
 			part.fail(got.Error.Err())
 			continue
 		}
-		part.Epoch, part.Offset, part.Start, part.End = res.Epoch, got.Next, got.Start, got.End
+		part.Epoch = res.Epoch
+		part.Offset = got.Next
+		part.Start = got.Start
+		part.End = got.End
 		if at, n := len(l.r.Data), len(got.Batches); n > 0 {
 			l.r.Data = append(l.r.Data, got.Batches...)
 			part.Chunks = append(part.Chunks, [2]int{at, at + n})
@@ -361,7 +373,8 @@ func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location
 	l.open(ctx, sourceOf)
 	behind := len(r.Parts) > 0
 	for i, log := range l.logs {
-		if behind = behind && log != nil; behind {
+		behind = behind && log != nil
+		if behind {
 			start, end := log.Bounds()
 			behind = start <= r.Parts[i].Offset && r.Parts[i].Offset < end-1
 		}

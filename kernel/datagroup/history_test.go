@@ -75,7 +75,8 @@ func (l *modelLog) resolve(endTerm bool, fate func(at float64) (store bool, err 
 		a.done.Completed(a.token, kernel.Result{Offset: -1, Err: err})
 		a.done.Flush()
 	}
-	if l.inFlight = nil; endTerm {
+	l.inFlight = nil
+	if endTerm {
 		l.term = nil
 	}
 }
@@ -140,7 +141,8 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 			var resume atomic.Value
 			go func() { resume.Store(c.nodes[leader].Pause(ctx, group1)) }()
 			log.commitUntil(t, "the group is paused", func() bool { return resume.Load() != nil })
-			if log.commit(); a < 0.8 { // otherwise the transfer fails
+			log.commit()
+			if a < 0.8 { // otherwise the transfer fails
 				log.resolve(true, func(float64) (bool, error) { return false, unknown })
 				leader = rng.IntN(3)
 				c.lead(group1, leader, log.newTerm)
@@ -228,7 +230,8 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			}
 			h.testConsumer = queues[i%2].join(node, kernel.ConsumerOptions{SharedPrefetch: h.pool})
 			h.onDeliver = func(batch []kernel.Delivery) {
-				if h.credit -= len(batch); h.credit+h.owed < 0 {
+				h.credit -= len(batch)
+				if h.credit+h.owed < 0 {
 					t.Errorf("violation: %d deliveries exceed the credit", -h.credit-h.owed)
 				}
 				if h.pool != nil && pooled.Add(int64(len(batch))) > prefetch {
@@ -238,7 +241,8 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 					h.unacked = append(h.unacked, d.Offset)
 				}
 			}
-			if consumers = append(consumers, h); len(consumers) <= 2 {
+			consumers = append(consumers, h)
+			if len(consumers) <= 2 {
 				accepted[h] = map[int64]bool{}
 			} else {
 				accepted[h] = accepted[consumers[i%2]]
@@ -260,7 +264,8 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 				h.Settle(kernel.Release, 0, offset, offset)
 			}
 		}
-		if h.unacked = h.unacked[n:]; h.pool != nil {
+		h.unacked = h.unacked[n:]
+		if h.pool != nil {
 			h.pooled.Add(int64(-n))
 			h.pool.Put(n)
 		}

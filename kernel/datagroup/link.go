@@ -75,7 +75,8 @@ func (l *link) moved(session string) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.sessions[session]
-	if s.count--; s.count == 0 {
+	s.count--
+	if s.count == 0 {
 		delete(l.sessions, session)
 		close(s.moved)
 	}

@@ -54,7 +54,8 @@ func (c *Client) Offsets(ctx context.Context, revision uint64, queries []LogQuer
 		}
 		res, err := c.Ops(loc).Offsets(ctx, req)
 		for n, i := range indexes {
-			if answers[i] = (LogAnswer{Offset: -1, Timestamp: -1, Err: err}); err == nil {
+			answers[i] = (LogAnswer{Offset: -1, Timestamp: -1, Err: err})
+			if err == nil {
 				a := res.Answers[n]
 				answers[i] = LogAnswer{Offset: a.Offset, Timestamp: a.Timestamp, Epoch: res.Epoch, Err: a.Error.Err()}
 			}
@@ -87,11 +88,13 @@ func (c *Client) Browse(ctx context.Context, loc kernel.Location, p Partition, r
 	case kernel.AtLast:
 		next = end - from.Value
 	case kernel.AtTime:
-		if next = resolve(LogTime); next < 0 {
+		next = resolve(LogTime)
+		if next < 0 {
 			next = end
 		}
 	}
-	if next = min(max(next, resolve(LogStart)), end); err != nil {
+	next = min(max(next, resolve(LogStart)), end)
+	if err != nil {
 		return 0, err
 	}
 	r := &LogRead{Revision: revision, MaxBytes: browseChunk}

@@ -147,7 +147,8 @@ func (m *remoteConsumer) recalled(*datagrouppb.ConsumerReply) {
 	s := m.stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m.returning = false; !m.closed {
+	m.returning = false
+	if !m.closed {
 		s.request(m.id).Credit += int64(m.credit)
 	}
 }
@@ -182,7 +183,9 @@ func (m *remoteConsumer) borrow() {
 	defer m.borrowing.Unlock()
 	s := m.stream
 	s.mu.Lock()
-	pool, wanted, closed := m.pool, m.wanted, m.closed
+	pool := m.pool
+	wanted := m.wanted
+	closed := m.closed
 	s.mu.Unlock()
 	if pool == nil || closed {
 		return
@@ -278,7 +281,8 @@ func (m *remoteConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool
 	call := &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Read{Read: encodeIDs([]kernel.RecordID{r})}}
 	err = m.stream.call(context.Background(), call, func(reply *datagrouppb.ConsumerReply) error {
 		batch, err := m.stream.decoded.decode(reply.Deliveries)
-		if ok = len(batch) > 0; ok {
+		ok = len(batch) > 0
+		if ok {
 			fn(batch[0].Record)
 		}
 		return err
@@ -302,7 +306,8 @@ func (m *remoteConsumer) qos2(c qos2Call) {
 
 // Stop implements Consumer.
 func (m *remoteConsumer) Stop() {
-	if m.close(); !m.stopped {
+	m.close()
+	if !m.stopped {
 		m.stopped = true
 		m.do(datagrouppb.ConsumerAction_CONSUMER_ACTION_STOP)
 		m.repay(allUnits)
@@ -327,7 +332,8 @@ func (m *remoteConsumer) Leave() {
 // Abandon implements Abandoner. It also frees a consumer that has left.
 func (m *remoteConsumer) Abandon() {
 	s := m.stream
-	if m.close(); !m.left {
+	m.close()
+	if !m.left {
 		m.do(datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET)
 	}
 	m.repay(allUnits)

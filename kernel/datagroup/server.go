@@ -82,7 +82,8 @@ func (s *server) drain(ctx context.Context) {
 func (s *server) resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pauses--; s.pauses > 0 {
+	s.pauses--
+	if s.pauses > 0 {
 		return
 	}
 	s.admit, s.stopAdmit = context.WithCancel(s.link.ctx)
@@ -221,7 +222,8 @@ func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
 				a.Completed(number, kernel.Result{Offset: -1, Err: err})
 				a.Flush()
 			}
-			if number++; a.ctx.Err() != nil {
+			number++
+			if a.ctx.Err() != nil {
 				break
 			}
 		}

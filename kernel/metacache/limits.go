@@ -65,13 +65,17 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 	switch {
 	case g.Route != nil:
 		if r := g.Route; r.DeadLetter != "" {
-			l.DeadLetter, l.DeadLetterExchange, l.DeadLetterKey = true, kernel.ExchangeDefault, &r.DeadLetter
+			l.DeadLetter = true
+			l.DeadLetterExchange = kernel.ExchangeDefault
+			l.DeadLetterKey = &r.DeadLetter
 		}
 	case CreatedByKafka(g):
 		// Policies may set only dead-lettering: such a group must not block the topic's producers.
 		l.DeliveryLimit = g.AcquiredLimit - 1 // it counts redeliveries
 		p := v.policies(t.Tenant).Queue(QueueName(g.Address), kernel.Classic).Limits(l, &kernel.Queue{Durable: true})
-		l.DeadLetter, l.DeadLetterExchange, l.DeadLetterKey = p.DeadLetter, p.DeadLetterExchange, p.DeadLetterKey
+		l.DeadLetter = p.DeadLetter
+		l.DeadLetterExchange = p.DeadLetterExchange
+		l.DeadLetterKey = p.DeadLetterKey
 	case q != nil && !kernel.IsReply(t.Name):
 		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(policy.Declared(q), q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
@@ -94,7 +98,10 @@ func (v *View) Retention(t *kernel.Topic) kernel.Retention {
 
 // RetentionLimits returns a topic's age and size limits, including policies if it is a queue.
 func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
-	kind, own, age, bytes := kernel.Classic, t.Retention, false, false
+	kind := kernel.Classic
+	own := t.Retention
+	age := false
+	bytes := false
 	switch {
 	case t.Queue != nil:
 		args := t.Queue.Arguments

@@ -48,7 +48,9 @@ func dump(v *View) string {
 func drawCommand(t *rapid.T, s *catalog.State) []catalog.Op {
 	pick := func(label string, values ...string) string { return rapid.SampledFrom(values).Draw(t, label) }
 	flag := func(label string) bool { return rapid.Bool().Draw(t, label) }
-	tenant, name, exchange := pick("tenant", "/", "/", "/", "other"), pick("topic", "a", "b"), pick("exchange", "x", "y")
+	tenant := pick("tenant", "/", "/", "/", "other")
+	name := pick("topic", "a", "b")
+	exchange := pick("exchange", "x", "y")
 	if _, ok := s.Tenant(tenant); !ok {
 		return []catalog.Op{SetCreated(tenant, s.Revision()+1), catalog.PutTenant{Tenant: kernel.Tenant{Name: tenant}}}
 	}

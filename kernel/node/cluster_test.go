@@ -161,7 +161,8 @@ func (c *testCluster) awaitBalanced(groups int) {
 			if fair := min(3, len(nodes)) * groups / len(nodes); !slices.Equal(open, assigned) || len(open) < fair || len(open) > fair+1 {
 				err = fmt.Errorf("node %s has the replicas %v and is assigned %v, want about %d", n.ID(), open, assigned, fair)
 			}
-			if total += len(open); err != nil {
+			total += len(open)
+			if err != nil {
 				return err
 			}
 		}

@@ -143,7 +143,8 @@ func (n *Node) advise(err error) error {
 // openKV opens the KV index, which is rebuilt at each start. On a full disk it is kept
 // in memory, because a node that cannot start cannot be drained.
 func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
-	if n.kv = n.cfg.KV; n.kv != nil {
+	n.kv = n.cfg.KV
+	if n.kv != nil {
 		return nil
 	}
 	n.ownKV = true

@@ -79,7 +79,8 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) 
 	cfg.OnLead = func(l raftgroup.Leadership) {
 		<-opened
 		if (term != 0 || l.Leader) && n.awaitStart() {
-			if term = 0; l.Leader {
+			term = 0
+			if l.Leader {
 				term = l.Term
 			}
 			n.updateDisk(func(d *diskState) { include(d.leads, id, l.Leader) })

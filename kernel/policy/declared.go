@@ -19,7 +19,9 @@ func Declared(kq *kernel.Queue) kernel.Limits {
 		return l // its size limit is retention
 	}
 	if kq.Type == kernel.Quorum {
-		l.DeliveryLimit, l.CountReturns, l.Quorum = quorumDeliveryLimit, true, true
+		l.DeliveryLimit = quorumDeliveryLimit
+		l.CountReturns = true
+		l.Quorum = true
 	}
 	for _, a := range kq.Arguments {
 		name, ok := strings.CutPrefix(a.Name, "x-")

@@ -108,7 +108,9 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 			if own.Evictable {
 				own.Bytes = 0 // the default size limit must not shorten the requested age
 			}
-			own.Delete, own.Age, own.Evictable = false, d, false
+			own.Delete = false
+			own.Age = d
+			own.Evictable = false
 		}
 	}
 	if v, ok := Value(e.Policy, RetentionBytes); ok && !own.Delete {

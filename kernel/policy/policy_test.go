@@ -45,7 +45,9 @@ func TestCheck(t *testing.T) {
 		{"operator limit", func(p *kernel.Policy) { p.Operator, p.Definition = true, define(MaxLength, 5) }, true},
 		{"operator dead letters", func(p *kernel.Policy) { p.Operator, p.Definition = true, define(DeadLetterExchange, "x") }, false},
 		{"operator exchanges", func(p *kernel.Policy) {
-			p.Operator, p.ApplyTo, p.Definition = true, kernel.PolicyExchanges, define(MaxLength, 5)
+			p.Operator = true
+			p.ApplyTo = kernel.PolicyExchanges
+			p.Definition = define(MaxLength, 5)
 		}, false},
 		{"bad pattern", func(p *kernel.Policy) { p.Pattern, p.Definition = "(", define(MaxLength, 5) }, false},
 		{"bad target", func(p *kernel.Policy) { p.ApplyTo, p.Definition = "queue", define(MaxLength, 5) }, false},
@@ -111,7 +113,9 @@ func TestLimitsOfDeclarationAndPolicies(t *testing.T) {
 	}{
 		{name: "policy alone", e: Effective{Policy: policy(MaxLength, 5, MessageTTL, 100, Expires, 2000)},
 			want: func(l *kernel.Limits) {
-				l.MaxLength, l.MessageTTL, l.Expires = 5, 100*time.Millisecond, 2*time.Second
+				l.MaxLength = 5
+				l.MessageTTL = 100 * time.Millisecond
+				l.Expires = 2 * time.Second
 			}},
 		{name: "the smaller", own: func(l *kernel.Limits) { l.MaxLength, l.MessageTTL = 3, time.Second },
 			args: define("x-max-length", 3, "x-message-ttl", 1000), e: Effective{Policy: policy(MaxLength, 5, MessageTTL, 100)},
@@ -122,10 +126,16 @@ func TestLimitsOfDeclarationAndPolicies(t *testing.T) {
 			want: func(l *kernel.Limits) { l.MaxLength = 5 }},
 		{name: "declared dead letters", own: func(l *kernel.Limits) { l.DeadLetter, l.DeadLetterExchange = true, "mine" },
 			args: define("x-dead-letter-exchange", "mine"), e: Effective{Policy: policy(DeadLetterExchange, dlx, DeadLetterKey, key)},
-			want: func(l *kernel.Limits) { l.DeadLetter, l.DeadLetterExchange, l.DeadLetterKey = true, "mine", &key }},
+			want: func(l *kernel.Limits) {
+				l.DeadLetter = true
+				l.DeadLetterExchange = "mine"
+				l.DeadLetterKey = &key
+			}},
 		{name: "dead letters by policy", e: Effective{Policy: policy(DeadLetterExchange, dlx, Overflow, "reject-publish")},
 			want: func(l *kernel.Limits) {
-				l.DeadLetter, l.DeadLetterExchange, l.Overflow = true, dlx, kernel.RejectPublish
+				l.DeadLetter = true
+				l.DeadLetterExchange = dlx
+				l.Overflow = kernel.RejectPublish
 			}},
 		{name: "above the type's default", typ: kernel.Quorum, own: func(l *kernel.Limits) { l.DeliveryLimit = 20 }, e: Effective{Policy: policy(DeliveryLimit, 50)},
 			want: func(l *kernel.Limits) { l.DeliveryLimit = 50 }},

@@ -72,7 +72,8 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	}
 	p.request = datagroup.Append{Targets: to.target.set, Batch: batch}
 	err := to.target.group.Append(&p.request, done, token)
-	if p.request.Batch = nil; err != nil {
+	p.request.Batch = nil
+	if err != nil {
 		return err
 	}
 	p.sent++
@@ -85,7 +86,9 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 
 // byPartition returns the cached route for a partition.
 func (p *Publisher) byPartition(kt *kernel.Topic, partition int32) *logRoute {
-	c, table, dir := &p.logs, p.tenant.Table(), p.s.cfg.View.Directory()
+	c := &p.logs
+	table := p.tenant.Table()
+	dir := p.s.cfg.View.Directory()
 	if c.table != table || c.dir != dir || len(c.routes) > maxLogRoutes {
 		*c = logCache{table, dir, make(map[datagroup.Partition]*logRoute)}
 	}
@@ -177,7 +180,8 @@ func (b *batchCopy) Completed(token uint64, res kernel.Result) {
 		b.token, b.offset = token, res.Offset
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.queue = append(b.queue, b); !b.running {
+		b.queue = append(b.queue, b)
+		if !b.running {
 			b.running = true
 			go b.run()
 		}

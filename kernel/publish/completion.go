@@ -144,7 +144,9 @@ func (j *joint) Flush() { j.to.Flush() }
 // finishPart unlocks j.mu and reports the outcome if no part is left.
 func (j *joint) finishPart() (last bool) {
 	j.pending--
-	pending, err, stored := j.pending, j.err, j.stored
+	pending := j.pending
+	err := j.err
+	stored := j.stored
 	j.mu.Unlock()
 	if pending > 0 {
 		return false

@@ -149,7 +149,8 @@ func (s *Service) storeDeadLetter(l *letter, f *store.DeadLetterBatch, i int, re
 	if len(delayed) > 0 && !slices.Contains(reached, delayed[0].set.Partitions[0].Topic) {
 		c.parts = append(c.parts, delayed...)
 	}
-	if c.left = len(c.parts); c.left == 0 {
+	c.left = len(c.parts)
+	if c.left == 0 {
 		s.finishDeadLetter(f, i)
 	}
 	for k, to := range c.parts {
@@ -193,7 +194,9 @@ func (c *deadLetterCompletion) Completed(k uint64, res kernel.Result) {
 		c.retry = true
 	}
 	c.left--
-	left, again, lost := c.left, c.retry, c.lost
+	left := c.left
+	again := c.retry
+	lost := c.lost
 	c.mu.Unlock()
 	switch {
 	case left > 0:

@@ -73,7 +73,11 @@ func readDelayEnvelope(v *kernel.View) (e delayEnvelope, ok bool) {
 	headers := v.Headers()
 	name, value, _ := headers.Next()
 	r := codec.Reader{B: value}
-	e.leave, e.due, e.ttl, e.user, e.client = r.Int(), r.Int(), r.Int(), r.String(), r.String()
+	e.leave = r.Int()
+	e.due = r.Int()
+	e.ttl = r.Int()
+	e.user = r.String()
+	e.client = r.String()
 	r.Flags(&e.unrestricted, &e.deadLetter)
 	e.denied = r.Uint()
 	e.created = r.Uint()

@@ -114,7 +114,8 @@ func (d *delayer) collect(now int64) (list []delayedMessage) {
 	for i := range d.levels {
 		l := &d.levels[i]
 		start, end := l.part.Bounds()
-		if l.next = max(l.next, start); l.next < end && (l.leave <= now || l.head.created != 0 && d.deleted(l.head)) {
+		l.next = max(l.next, start)
+		if l.next < end && (l.leave <= now || l.head.created != 0 && d.deleted(l.head)) {
 			l.stopWatching()
 			ready = append(ready, l)
 		}
@@ -141,7 +142,8 @@ func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessag
 	for size < limit {
 		run := l.unread
 		var err error
-		if l.unread = nil; run == nil {
+		l.unread = nil
+		if run == nil {
 			run, err = l.part.Read(l.next, delayReadBytes, nil)
 		}
 		if err == nil && len(run) == 0 {
@@ -165,7 +167,8 @@ func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessag
 				orphan := ok && d.deleted(exchange)
 				if ok && !orphan && e.leave > now {
 					l.head = exchange
-					if l.leave = e.leave; e.leave-now < delayPoll.Milliseconds() && cap(rest) <= 4*delayReadBytes {
+					l.leave = e.leave
+					if e.leave-now < delayPoll.Milliseconds() && cap(rest) <= 4*delayReadBytes {
 						l.unread = rest
 					}
 					return list, size
@@ -255,7 +258,8 @@ func (d *delayer) move(list []delayedMessage) bool {
 			continue
 		}
 		if last == nil || m.user != last.user || m.client != last.client || m.unrestricted != last.unrestricted {
-			if last, from.Rights = m, d.s.cfg.View.Directory().AllRights(); !m.unrestricted {
+			last, from.Rights = m, d.s.cfg.View.Directory().AllRights()
+			if !m.unrestricted {
 				from.Rights = d.s.cfg.View.Directory().Rights(m.user, d.t.Name(), m.client)
 			}
 		}
@@ -346,7 +350,10 @@ func (d *delayer) release(m *delayedMessage, now int64, router *dynamic, from to
 
 	table, key := d.t.Table(), m.keys[0]
 	router.msg.Reset()
-	router.msg.Key, router.msg.More, router.msg.Record, router.msg.Fields = key, m.keys[1:], r, fields
+	router.msg.Key = key
+	router.msg.More = m.keys[1:]
+	router.msg.Record = r
+	router.msg.Fields = fields
 	router.msg.Draw, router.msg.Sender = rand.Uint64(), from
 	table.Route(&router.match, m.exchange, &router.msg)
 	removeCycles(&router.match, deaths)
@@ -418,7 +425,8 @@ func (r *delayRound) Completed(token uint64, res kernel.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.appends[token].err = res.Err
-	if r.left--; r.left == 0 {
+	r.left--
+	if r.left == 0 {
 		close(r.done)
 	}
 }

@@ -130,7 +130,8 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 			return 0, err
 		}
 		table = p.tenant.Table()
-		if to = p.byKey(table, exchange, key); to.err != nil {
+		to = p.byKey(table, exchange, key)
+		if to.err != nil {
 			return 0, to.err
 		} else if to.dynamic || len(opt.Keys) > 0 {
 			to = p.dynamic.toExchange(table, exchange, key, r, opt)
@@ -227,7 +228,8 @@ func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 
 // begin sets the options of the current publish. It must precede routing; see transient.Barrier.
 func (p *Publisher) begin(opt Options) {
-	if p.opt, p.joined = opt, false; opt.Retain {
+	p.opt, p.joined = opt, false
+	if opt.Retain {
 		p.generation = p.s.cfg.Transient.Retains.Begin()
 	}
 }

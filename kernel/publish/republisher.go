@@ -159,7 +159,8 @@ func (p *republisher) Deliver(batch []kernel.Delivery) {
 		p.next = append(p.next, routedRecord{view: d.Record.Clone(), partition: d.Partition, offset: d.Offset})
 		p.nextBytes += d.Record.Size
 	}
-	if p.credit -= len(batch); p.nextBytes >= routeRoundBytes && p.credit > 0 {
+	p.credit -= len(batch)
+	if p.nextBytes >= routeRoundBytes && p.credit > 0 {
 		p.consumer.Credit(-p.credit)
 		p.credit = 0
 	}
@@ -173,7 +174,9 @@ func (p *republisher) Ended(error) { p.cancel() }
 func (p *republisher) take() []routedRecord {
 	p.mu.Lock()
 	records, more := p.next, routeRoundRecords-p.credit
-	p.next, p.nextBytes, p.credit = nil, 0, routeRoundRecords
+	p.next = nil
+	p.nextBytes = 0
+	p.credit = routeRoundRecords
 	p.mu.Unlock()
 	p.consumer.Credit(more)
 	return records
@@ -387,7 +390,8 @@ func (p *republisher) convert(r *compiledRoute, v *kernel.View) (address string,
 			if string(value) == r.Name {
 				return "", opt, errors.New("the record has passed this route before")
 			}
-			if hops++; hops == maxRouteHops {
+			hops++
+			if hops == maxRouteHops {
 				return "", opt, fmt.Errorf("the record has already passed %d routes", maxRouteHops)
 			}
 		}

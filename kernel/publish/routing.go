@@ -221,7 +221,9 @@ const dynamicSlots = 64
 // next call.
 func (d *dynamic) toExchange(table *routing.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
 	d.begin(r)
-	d.msg.Key, d.msg.More, d.msg.Fields = key, opt.Keys, opt.Fields
+	d.msg.Key = key
+	d.msg.More = opt.Keys
+	d.msg.Fields = opt.Fields
 	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
 	return d.resolve(table, exchange, key)
 }
@@ -255,7 +257,8 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	}
 	d.msg.Release()
 	// A publish to ExchangeTopic may be retained under its name.
-	if d.to.name = d.name; d.name == "" && (len(m.Live)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
+	d.to.name = d.name
+	if d.name == "" && (len(m.Live)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
 		d.to.name = nameAt(exchange, key)
 	}
 	if len(m.Topics) == 0 {
@@ -263,7 +266,9 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	}
 	if len(m.Options) > 0 && d.client != nil {
 		to := d.s.compileFor(d.client, table, *m, key, d.to.name)
-		d.to.targets, d.to.partitioned, d.to.rewrites = to.targets, to.partitioned, to.rewrites
+		d.to.targets = to.targets
+		d.to.partitioned = to.partitioned
+		d.to.rewrites = to.rewrites
 		return &d.to
 	}
 	if d.table != table {

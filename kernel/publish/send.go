@@ -43,7 +43,8 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 		if skipped, err = p.plan(targets, to.name, r); err == nil {
 			err = p.prepare(r)
 		}
-		switch appends = len(p.steps); {
+		appends = len(p.steps)
+		switch {
 		case err != nil:
 		case appends > 1 || p.opt.Retain || awaitsNodes || skipped:
 			j = &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil}
@@ -107,7 +108,8 @@ func (p *Publisher) plan(targets []target, name string, r *kernel.Record) (skipp
 				return false, err
 			}
 		}
-		if st.key.Atomic = p.atomic || p.opt.QoS2 != nil; st.record == nil { // a delayed message is deduplicated when it is due
+		st.key.Atomic = p.atomic || p.opt.QoS2 != nil
+		if st.record == nil { // a delayed message is deduplicated when it is due
 			st.key.ID = p.opt.ID
 		}
 		if !skip {
@@ -218,7 +220,9 @@ func (p *Publisher) appendAll(r *kernel.Record, j *joint) error {
 		}
 	}
 	if p.opt.Retain {
-		j.barrier, j.generation, p.joined = &p.s.cfg.Transient.Retains, p.generation, true
+		j.barrier = &p.s.cfg.Transient.Retains
+		j.generation = p.generation
+		p.joined = true
 	}
 	return nil
 }
@@ -238,7 +242,11 @@ func (p *Publisher) append(st *step, r *kernel.Record, done kernel.Completion, t
 		defer releaseRecord(r)
 	}
 	a := &p.request
-	a.Targets, a.Record, a.Key, a.Puts, a.More = st.set, r, st.key, st.puts, p.more
+	a.Targets = st.set
+	a.Record = r
+	a.Key = st.key
+	a.Puts = st.puts
+	a.More = p.more
 	err := st.group.Append(a, done, token)
 	a.Record, a.Puts = nil, nil
 	return err

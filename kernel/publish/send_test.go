@@ -27,7 +27,9 @@ func (g *fakeGroup) Wait(<-chan struct{}) error { return nil }
 
 func (g *fakeGroup) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
 	if g.refusal == nil {
-		g.batch, g.done, g.token = bytes.Clone(a.Batch), done, token
+		g.batch = bytes.Clone(a.Batch)
+		g.done = done
+		g.token = token
 	}
 	return g.refusal
 }
@@ -61,15 +63,19 @@ func TestFanOutConfirmsAfterLastGroup(t *testing.T) {
 		{kernel.ErrQueueFull, nil, kernel.ErrQueueFull},
 		{kernel.ErrQueueFull, errUnknown, errUnknown},
 	} {
-		a, b, got := &fakeGroup{}, &fakeGroup{}, &outcomes{}
+		a := &fakeGroup{}
+		b := &fakeGroup{}
+		got := &outcomes{}
 		p, to := fanOut(got, a, b)
 		if _, err := p.send(to, &kernel.Record{}, 1); err != nil {
 			t.Fatal(err)
 		}
-		if a.complete(kernel.Result{Err: tc.first}); len(got.flushed) > 0 {
+		a.complete(kernel.Result{Err: tc.first})
+		if len(got.flushed) > 0 {
 			t.Fatalf("early outcome: got %v after the first of two groups, want none", got.flushed)
 		}
-		if b.complete(kernel.Result{Err: tc.last}); len(got.flushed) != 1 || got.flushed[0].Err != tc.want {
+		b.complete(kernel.Result{Err: tc.last})
+		if len(got.flushed) != 1 || got.flushed[0].Err != tc.want {
 			t.Errorf("outcomes after %v and %v = %v, want one with %v", tc.first, tc.last, got.flushed, tc.want)
 		}
 	}
@@ -81,7 +87,9 @@ func TestFanOutTestFindsEarlyConfirm(t *testing.T) {
 }
 
 func TestFanOutRefusals(t *testing.T) {
-	accepts, refuses, got := &fakeGroup{}, &fakeGroup{refusal: kernel.ErrBusy}, &outcomes{}
+	accepts := &fakeGroup{}
+	refuses := &fakeGroup{refusal: kernel.ErrBusy}
+	got := &outcomes{}
 	p, to := fanOut(got, refuses, accepts)
 	if _, err := p.send(to, &kernel.Record{}, 1); err != refuses.refusal || accepts.done != nil {
 		t.Errorf("refusal by the first group: got %v, appended %v; want the refusal and no append", err, accepts.done != nil)
@@ -90,7 +98,8 @@ func TestFanOutRefusals(t *testing.T) {
 	if _, err := p.send(to, &kernel.Record{}, 1); err != nil {
 		t.Fatal(err)
 	}
-	if accepts.complete(kernel.Result{}); len(got.flushed) != 1 || got.flushed[0].Err != refuses.refusal {
+	accepts.complete(kernel.Result{})
+	if len(got.flushed) != 1 || got.flushed[0].Err != refuses.refusal {
 		t.Errorf("refusal by the second group: got the outcomes %v, want one with the refusal", got.flushed)
 	}
 }

@@ -122,7 +122,8 @@ var ErrNoLease error = &kernel.Error{Code: kernel.CodePressure, Detail: "no lead
 
 // admit returns CodePressure if clients may not publish now.
 func (s *Service) admit(stop <-chan struct{}) error {
-	if s.cfg.Transient.AwaitFilters(stop); !s.cfg.Controller.HasLease() {
+	s.cfg.Transient.AwaitFilters(stop)
+	if !s.cfg.Controller.HasLease() {
 		return ErrNoLease
 	}
 	if !s.cfg.Alarms.Load().Any() {

@@ -51,7 +51,8 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 	for _, m := range page.Messages {
 		r, ok := kernel.Retained{Name: string(m.Name), Record: m.Record.Kernel(), Version: m.Version}, true
 		if m.Record == nil {
-			if c.next.From = m.Name; !admit(int(m.Size)) {
+			c.next.From = m.Name
+			if !admit(int(m.Size)) {
 				return list, true, nil
 			}
 			if r.Record, ok, err = c.s.Again(c.tenant, r.Name, r.Version); err != nil {

@@ -166,7 +166,8 @@ func (x *Index) Delete(name string, upTo uint64) {
 		return
 	}
 	x.account(&it, -1)
-	if bl.remove(i); len(bl.at) == 0 {
+	bl.remove(i)
+	if len(bl.at) == 0 {
 		x.blocks = slices.Delete(x.blocks, b, b+1)
 	}
 }
@@ -272,7 +273,8 @@ func (c *position) item() item { return c.x.blocks[c.b].item(c.i) }
 func (c *position) name() string { return c.x.blocks[c.b].name(c.i) }
 
 func (c *position) next() {
-	if c.i++; c.i == len(c.x.blocks[c.b].at) {
+	c.i++
+	if c.i == len(c.x.blocks[c.b].at) {
 		c.b, c.i = c.b+1, 0
 	}
 }
@@ -289,7 +291,8 @@ func (c *position) seek(name string) {
 func (c *position) skip(name string) {
 	const near = 4
 	for range near {
-		if c.next(); !c.valid() || kernel.CompareTopics(c.name(), name) >= 0 {
+		c.next()
+		if !c.valid() || kernel.CompareTopics(c.name(), name) >= 0 {
 			return
 		}
 	}

@@ -154,11 +154,14 @@ func TestPageScanIsBounded(t *testing.T) {
 		x.Put(fmt.Sprintf("%06d/x", i), value(0, ""), 1)
 	}
 	f := NewFilter("+")
-	pages, from, more := 0, "", true
+	pages := 0
+	from := ""
+	more := true
 	for more {
 		var found []Found
 		found, from, more = x.Page(f, from, 10, nil)
-		if pages++; len(found) > 0 {
+		pages++
+		if len(found) > 0 {
 			t.Fatal(found)
 		}
 	}
@@ -254,7 +257,9 @@ func TestAMillionTopics(t *testing.T) {
 		filter string
 		want   int
 	}{{"#", n}, {"a/#", n}, {"a/+/c", n}, {"+/+/c", n}, {"a/+/d", 0}, {"+/0500000/#", 1}} {
-		f, from, more := NewFilter(c.filter), "", true
+		f := NewFilter(c.filter)
+		from := ""
+		more := true
 		got := 0
 		var page []Found
 		begin := time.Now()

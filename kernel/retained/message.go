@@ -47,7 +47,8 @@ func ParseEntry(key, value []byte) (tenant, topic string, message []byte, err er
 		return tenant, "", nil, nil
 	}
 	rd := &codec.Reader{B: value}
-	if topic = rd.String(); rd.Err() != nil {
+	topic = rd.String()
+	if rd.Err() != nil {
 		return "", "", nil, fmt.Errorf("topic of the retained message %q: %w", key, rd.Err())
 	}
 	return tenant, topic, rd.B, nil

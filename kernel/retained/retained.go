@@ -64,7 +64,9 @@ type Service struct {
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
 	l := &cfg.Limits
-	l.Messages, l.Bytes, l.Memory = cmp.Or(max(l.Messages, 0), 2_000_000), cmp.Or(max(l.Bytes, 0), 1<<30), cmp.Or(max(l.Memory, 0), 64<<20)
+	l.Messages = cmp.Or(max(l.Messages, 0), 2_000_000)
+	l.Bytes = cmp.Or(max(l.Bytes, 0), 1<<30)
+	l.Memory = cmp.Or(max(l.Memory, 0), 64<<20)
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
@@ -167,7 +169,8 @@ func Put(t *metacache.Tenant, name string, r *kernel.Record) (kv datagroup.KV, e
 	if err := CheckTopic(name); err != nil {
 		return kv, err
 	}
-	if kv.Key = Key(Scope(t), name); len(r.Value) > 0 {
+	kv.Key = Key(Scope(t), name)
+	if len(r.Value) > 0 {
 		kv.Value = Value(name, r)
 	}
 	return kv, nil

@@ -38,7 +38,9 @@ func (st *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*reta
 		page.Newest = *req.Newest
 	}
 	found, next, more := x.Page(NewFilter(string(req.Filter)), string(req.From), int(req.MaxMessages), nil)
-	scope, now, bytes := string(req.Scope), st.s.cfg.Now().UnixMilli(), req.MaxBytes
+	scope := string(req.Scope)
+	now := st.s.cfg.Now().UnixMilli()
+	bytes := req.MaxBytes
 	for i := range found {
 		f := &found[i]
 		if bytes <= 0 {

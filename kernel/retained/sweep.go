@@ -120,7 +120,8 @@ func (st *indexer) dropScope(scope string) error {
 	for {
 		var gone []store.KV
 		err := st.leader.Store().Iterate(TenantPrefix(scope), func(key, _ []byte) error {
-			if gone = append(gone, store.KV{Key: bytes.Clone(key)}); len(gone) == sweepBatch {
+			gone = append(gone, store.KV{Key: bytes.Clone(key)})
+			if len(gone) == sweepBatch {
 				return kv.ErrStop
 			}
 			return nil

@@ -87,7 +87,8 @@ func (e *exchange) unbind(b *kernel.Binding) *exchange {
 		}
 	case kernel.Direct:
 		same, _ := c.keys.Get(b.Key)
-		if same = same.Delete(id); same.Len() == 0 {
+		same = same.Delete(id)
+		if same.Len() == 0 {
 			c.keys = c.keys.Delete(b.Key)
 		} else {
 			c.keys = c.keys.Put(b.Key, same)

@@ -156,7 +156,9 @@ func (m *Match) Release() {
 }
 
 func (m *Match) reset() {
-	m.Topics, m.Live, m.Dynamic = m.Topics[:0], m.Live[:0], false
+	m.Topics = m.Topics[:0]
+	m.Live = m.Live[:0]
+	m.Dynamic = false
 	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
 	m.topics.reset()
 	m.live.reset()
@@ -200,7 +202,9 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 // set from the name.
 func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	m.reset()
-	msg.Key, msg.More, msg.name = kernel.KeyOfName(name), nil, name
+	msg.Key = kernel.KeyOfName(name)
+	msg.More = nil
+	msg.name = name
 	if msg.forged() {
 		return
 	}
@@ -276,7 +280,8 @@ func (t *Table) traverse(m *Match, msg *Message) {
 				m.Dynamic = true
 				return
 			}
-			if m.Delay = msg.delay(); m.Delay > 0 {
+			m.Delay = msg.delay()
+			if m.Delay > 0 {
 				m.Delayed = append(m.Delayed, e.Name)
 				continue
 			}
@@ -382,7 +387,8 @@ func (s *set[T]) add(v T) bool {
 	if s.has(v) {
 		return false
 	}
-	if s.list = append(s.list, v); len(s.list) == manyNodes {
+	s.list = append(s.list, v)
+	if len(s.list) == manyNodes {
 		if s.seen == nil {
 			s.seen = make(map[T]struct{}, 4*manyNodes)
 		}

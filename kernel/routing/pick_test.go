@@ -45,7 +45,8 @@ func TestConsistentHash(t *testing.T) {
 		q := chosen(t, table, Message{Key: key})
 		got[q]++
 		if q2 := chosen(t, more, Message{Key: key}); q2 != q {
-			if moved++; q2 != "q4" {
+			moved++
+			if q2 != "q4" {
 				t.Fatalf("%s moved from %s to %s, which is not the new queue", key, q, q2)
 			}
 		}
@@ -143,7 +144,8 @@ func BenchmarkHeaders(b *testing.B) {
 	for b.Loop() {
 		msg.Reset()
 		msg.Record = r
-		if table.Route(&m, "amq.headers", &msg); len(m.Topics) != 1 {
+		table.Route(&m, "amq.headers", &msg)
+		if len(m.Topics) != 1 {
 			b.Fatal(len(m.Topics))
 		}
 	}

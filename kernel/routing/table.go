@@ -181,7 +181,9 @@ func (t *Table) PutExchange(x kernel.Exchange) *Table {
 	if old, ok := t.exchanges.Get(x.Name); ok {
 		*e = *old
 	}
-	e.Exchange, e.kind, e.alternate = x, x.RoutingType(), x.Text(kernel.ArgAlternate)
+	e.Exchange = x
+	e.kind = x.RoutingType()
+	e.alternate = x.Text(kernel.ArgAlternate)
 	c.exchanges = c.exchanges.Put(x.Name, e)
 	return &c
 }

@@ -47,7 +47,8 @@ func (m *manager) Attach(ctx context.Context, req *sessionpb.AttachRequest) (*se
 		if err != nil {
 			return nil, err
 		}
-		if asked = holder; m.disconnect(ctx, holder, delay) != nil {
+		asked = holder
+		if m.disconnect(ctx, holder, delay) != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -130,9 +131,17 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		return nil, err
 	}
 	if !repeated {
-		r.Epoch, r.Since, r.Revision, r.Owner = epoch, cmp.Or(r.Since, epoch), req.Revision, req.User
-		r.Durable, r.Expiry, r.ExpiresAt = r.Durable || req.Expiry > 0, req.Expiry, 0
-		r.Attachment, r.Will, r.WillAt, r.dirty = req.Holder.Attachment, req.Will, 0, true
+		r.Epoch = epoch
+		r.Since = cmp.Or(r.Since, epoch)
+		r.Revision = req.Revision
+		r.Owner = req.User
+		r.Durable = r.Durable || req.Expiry > 0
+		r.Expiry = req.Expiry
+		r.ExpiresAt = 0
+		r.Attachment = req.Holder.Attachment
+		r.Will = req.Will
+		r.WillAt = 0
+		r.dirty = true
 		r.enqueuePresence(presenceEvent{Event: eventConnected, Protocol: req.Version})
 		if err := r.commit(); err != nil {
 			return nil, err

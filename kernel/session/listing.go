@@ -110,7 +110,9 @@ func (m *manager) Describe(ctx context.Context, q *sessionpb.Query) (*sessionpb.
 		if err != nil {
 			return nil, err
 		}
-		r.Will, r.Outbox, r.ResumeState = nil, nil, nil
+		r.Will = nil
+		r.Outbox = nil
+		r.ResumeState = nil
 		res.Sessions = append(res.Sessions, &sessionpb.DescribeResponse_Entry{ClientId: id, Session: r.Session, Subscriptions: subs})
 	}
 	return res, nil

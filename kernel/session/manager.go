@@ -213,7 +213,10 @@ func (m *manager) lockHeld(ctx context.Context, h *sessionpb.Holder) (*record, e
 
 // unlock updates the tenant's totals and the session's timer, and releases the session.
 func (r *record) unlock() {
-	m, t, e, now := r.m, r.totals, r.entry, r.m.cfg.Now().UnixMilli()
+	m := r.m
+	t := r.totals
+	e := r.entry
+	now := r.m.cfg.Now().UnixMilli()
 	at := r.nextWork(now)
 	if r.failed {
 		at = now
@@ -232,8 +235,10 @@ func (r *record) unlock() {
 		wait := min(max(at, e.retryAt)-now, math.MaxInt64/int64(time.Millisecond))
 		e.timer = time.AfterFunc(time.Duration(wait)*time.Millisecond, func() { _ = m.visit(n) }) // a failed visit restarts the timer
 	}
-	if e.users--; e.users == 0 && e.timer == nil && e.counted.sessions == 0 {
-		if delete(t.entries, r.clientID); len(t.entries) == 0 && !r.tenantExists() {
+	e.users--
+	if e.users == 0 && e.timer == nil && e.counted.sessions == 0 {
+		delete(t.entries, r.clientID)
+		if len(t.entries) == 0 && !r.tenantExists() {
 			delete(m.tenants, r.tenant)
 		}
 	}

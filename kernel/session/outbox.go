@@ -63,7 +63,9 @@ func (r *record) enqueuePresence(event presenceEvent) {
 	if t, ok := r.m.cfg.View.Tenant(r.tenant); !ok || r.Attachment.Silent || !r.m.cfg.Publish.HasReaders(t, topic) {
 		return
 	}
-	event.ClientID, event.User, event.Timestamp = r.clientID, string(r.Owner), r.m.cfg.Now().UnixMilli()
+	event.ClientID = r.clientID
+	event.User = string(r.Owner)
+	event.Timestamp = r.m.cfg.Now().UnixMilli()
 	payload, _ := json.Marshal(event) // strings and integers cannot fail
 	r.enqueue(&sessionpb.Message{Topic: []byte(topic), Event: payload})
 }
@@ -93,7 +95,9 @@ func (r *record) dropMessage(err error) {
 	if err != nil {
 		r.m.cfg.Discards.Add(reason, 1, kernel.DiscardSource{Tenant: r.tenant, Client: r.clientID, Topic: string(msg.Topic), Err: err})
 	}
-	r.Outbox, r.dirty, r.entry.failures = r.Outbox[1:], true, 0
+	r.Outbox = r.Outbox[1:]
+	r.dirty = true
+	r.entry.failures = 0
 }
 
 // flush commits the record with more, and then publishes its outbox in order. A message that
@@ -109,7 +113,8 @@ func (r *record) flush(more ...store.KV) error {
 			r.dropMessage(err)
 			continue
 		}
-		if e.failures++; e.failures == 1 && r.m.ctx.Err() == nil {
+		e.failures++
+		if e.failures == 1 && r.m.ctx.Err() == nil {
 			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Bytes("topic", msg.Topic).Msg("failed to publish a will or presence event; will retry")
 		}
 		r.postpone(time.Duration(min(e.failures, maxBackoff)) * retryPause)

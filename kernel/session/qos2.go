@@ -309,7 +309,8 @@ func (h *Session) enqueue(u update) {
 	q.mu.Lock()
 	detached := h.detached.Load()
 	if !detached {
-		if q.queued = append(q.queued, u); q.idle == nil {
+		q.queued = append(q.queued, u)
+		if q.idle == nil {
 			q.idle = make(chan struct{})
 			go h.sendUpdates()
 		}
@@ -325,7 +326,8 @@ func (h *Session) sendUpdates() {
 	for q := &h.qos2; ; {
 		q.mu.Lock()
 		round := q.queued
-		if q.queued = nil; len(round) == 0 {
+		q.queued = nil
+		if len(round) == 0 {
 			close(q.idle)
 			q.idle = nil
 			q.mu.Unlock()

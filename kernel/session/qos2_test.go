@@ -116,7 +116,8 @@ func (w *world) reconnect(clean bool) {
 	w.t.Helper()
 	c := w.connect()
 	s, present, err := c.AttachSession(w.ctx, session.Request{ClientID: "c", Clean: clean, Expiry: time.Hour}, nil)
-	if w.must(err); present == clean {
+	w.must(err)
+	if present == clean {
 		w.t.Fatalf("present = %v after an attach with clean = %v", present, clean)
 	}
 	w.conn = &connection{s, c, make(outcomes, 1024)}
@@ -161,7 +162,8 @@ func (w *world) check(want ...string) {
 			}))
 		}
 		m.Leave()
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			w.t.Errorf("not stored exactly once: %s has %q, want %q", q, got, want)
 		}
 	}
@@ -176,7 +178,8 @@ func TestResendCompletesMissingAppends(t *testing.T) {
 		w.must(w.admin.Unbind(w.ctx, binding(q)))
 		w.must(w.conn.publish(1, q))
 		w.must(w.admin.Bind(w.ctx, binding(q)))
-		if w.conn.Stall(); i == 0 {
+		w.conn.Stall()
+		if i == 0 {
 			w.crash()
 		}
 		w.reconnect(false)

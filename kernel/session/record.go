@@ -32,7 +32,8 @@ func (r *record) read() error {
 	if err == nil {
 		err = decode(key, value, r.Session)
 	}
-	if r.failed = err != nil; r.failed {
+	r.failed = err != nil
+	if r.failed {
 		r.postpone(retryPause)
 	}
 	return err
@@ -120,7 +121,9 @@ func (r *record) nextWork(now int64) int64 {
 func (r *record) advance() {
 	tenantDeleted, ownerDeleted := r.deleted()
 	if tenantDeleted && (r.exists() || len(r.Outbox) > 0) {
-		r.Attachment, r.Will, r.Outbox = nil, nil, nil
+		r.Attachment = nil
+		r.Will = nil
+		r.Outbox = nil
 		r.end()
 	}
 	if a := r.Attachment; a != nil && r.m.cfg.View.State().ProcessEnded(a.Process()) {
@@ -190,7 +193,8 @@ func (r *record) remove() (deletes []store.KV, err error) {
 	for _, sub := range subs {
 		key := r.subscriptionKey(sub.Filter)
 		deletes = append(deletes, store.KV{Key: key})
-		if size += len(key); size >= deleteBatch {
+		size += len(key)
+		if size >= deleteBatch {
 			if err := r.commit(deletes...); err != nil {
 				return nil, err
 			}

@@ -61,7 +61,8 @@ func (s *Service) format(c *sessionpb.Counts, retained int, match func(topic str
 	now := s.cfg.Now()
 	add := func(value string, names ...string) {
 		for _, name := range names {
-			if name = statisticsRoot + name; match(name) {
+			name = statisticsRoot + name
+			if match(name) {
 				list = append(list, kernel.Retained{Name: name, Record: kernel.Record{
 					Key: []byte(name), Value: []byte(value), Timestamp: now.UnixMilli(),
 					Headers: []kernel.Header{{Key: kernel.HeaderQoS, Value: []byte("0")}},

@@ -155,7 +155,8 @@ func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
 				count, bytes = count+1, bytes+len(filter)
 			}
 		}
-		if out[i].Err = err; err == nil {
+		out[i].Err = err
+		if err == nil {
 			round = append(round, change{old, next, &specs[i], &out[i]})
 		}
 	}
@@ -300,7 +301,8 @@ func (h *Session) activate(c change) {
 	}
 	leave(h.stopFeed(old))
 	h.put(sub)
-	if c.out.Existed = c.old != nil; sub.consumer != nil {
+	c.out.Existed = c.old != nil
+	if sub.consumer != nil {
 		c.out.Consumer = sub.consumer
 	}
 }
@@ -319,7 +321,10 @@ func (h *Session) stopFeed(sub *subscription) []*topology.Consumer {
 		h.s.cfg.Transient.Unsubscribe(sub.live)
 	}
 	consumers := slices.DeleteFunc([]*topology.Consumer{sub.retired, sub.consumer}, func(m *topology.Consumer) bool { return m == nil })
-	sub.to, sub.live, sub.consumer, sub.retired = nil, nil, nil, nil
+	sub.to = nil
+	sub.live = nil
+	sub.consumer = nil
+	sub.retired = nil
 	return consumers
 }
 
@@ -343,7 +348,8 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 	var private []*topology.Consumer
 	for i, filter := range filters {
 		sub := h.subs[filter]
-		if existed[i] = sub != nil; sub == nil {
+		existed[i] = sub != nil
+		if sub == nil {
 			continue
 		}
 		delete(h.subs, filter)
@@ -367,7 +373,8 @@ func (h *Session) drain(consumers []*topology.Consumer) {
 	for _, m := range consumers {
 		m.Drain()
 		limit := h.s.cfg.Limits.Draining
-		if h.draining = append(h.draining, m); len(h.draining) > limit {
+		h.draining = append(h.draining, m)
+		if len(h.draining) > limit {
 			h.s.limitLog.Warn().Str("client", h.clientID).Int("limit", limit).
 				Msg("too many removed shared subscriptions on one connection (mqtt.max_unsubscribed_shares); any unacknowledged messages of the oldest are requeued")
 			h.draining[0].Leave()

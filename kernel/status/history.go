@@ -45,7 +45,8 @@ type history struct {
 func (s *Service) recordHistory(ctx context.Context, now time.Time) (pause time.Duration) {
 	req := &statuspb.TotalsRequest{Past: s.history.polls%pastEvery == 1}
 	t := s.collectTotals(context.WithValue(ctx, patientKey{}, true), req)
-	if s.history.polls++; s.history.polls > 1 { // the first poll only sets the baseline for rates
+	s.history.polls++
+	if s.history.polls > 1 { // the first poll only sets the baseline for rates
 		s.history.add(now, &t)
 	}
 	return sampleEvery - time.Since(now)

@@ -158,7 +158,9 @@ func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 			continue
 		}
 		ready, held, consumers, _, _ := store.Stats(g.ID)
-		sum.Ready, sum.Unacked, sum.Consumers = sum.Ready+ready, sum.Unacked+held, sum.Consumers+int64(consumers)
+		sum.Ready = sum.Ready + ready
+		sum.Unacked = sum.Unacked + held
+		sum.Consumers = sum.Consumers + int64(consumers)
 		if addr.IsPrivate() {
 			continue
 		}

@@ -113,7 +113,8 @@ func (c *totalsCache) merge(now time.Time, responses []*statuspb.NodeTotals, loc
 	var depth counts
 	for _, loc := range locations {
 		if groups[loc] == nil {
-			if groups[loc] = c.groups[loc]; loc.Group != 0 {
+			groups[loc] = c.groups[loc]
+			if loc.Group != 0 {
 				t.MissingGroups = append(t.MissingGroups, loc.Group)
 			}
 		}

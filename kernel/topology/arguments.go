@@ -110,7 +110,8 @@ func beside(a, other *kernel.Argument) string {
 	case bool:
 		kind, text = "bool", strconv.FormatBool(v)
 	case int64:
-		if kind = "signedint"; v != int64(int32(v)) {
+		kind = "signedint"
+		if v != int64(int32(v)) {
 			kind = "long"
 		}
 		text = strconv.FormatInt(v, 10)

@@ -105,7 +105,8 @@ func (c *Client) alterGroupConfig(group string, update kernel.ConfigUpdate) erro
 	err := c.change(func(ch *change) error {
 		ch.lock(lockTenant, "group configs")
 		value, err := c.nextGroupConfig(ch.state, group, update)
-		if writing = err == nil && !update.ValidateOnly; writing {
+		writing = err == nil && !update.ValidateOnly
+		if writing {
 			ch.add(catalog.PutValue{Key: groupConfigKey(c.tenant.Name(), group), Value: value})
 		}
 		return err

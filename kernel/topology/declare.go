@@ -87,7 +87,8 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 	var existed bool
 	err := c.s.update(ctx, c.tenant, func(ch *change) error {
 		addr = c.resolveQueue(ch.state, addr)
-		if _, existed = findGroup(ch.state, addr); addr.IsOwn() {
+		_, existed = findGroup(ch.state, addr)
+		if addr.IsOwn() {
 			return c.declareOwn(ch, q)
 		}
 		return c.declareShare(ch, addr, q)
@@ -173,7 +174,8 @@ func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) 
 	if err := c.sameQueue(q, g.Queue); err != nil {
 		return err
 	}
-	if g.Queue = c.succeed(g.Queue); g.Queue != nil {
+	g.Queue = c.succeed(g.Queue)
+	if g.Queue != nil {
 		ch.add(catalog.PutShareGroup{Group: g})
 	}
 	return nil
@@ -208,7 +210,9 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 		}
 	}
 	next := *t
-	next.Queue, next.ExpiresAt, next.Auto = c.queue(q), time.Time{}, false
+	next.Queue = c.queue(q)
+	next.ExpiresAt = time.Time{}
+	next.Auto = false
 	if t.Auto {
 		next.Retention = policy.LongerRetention(t.Retention, kernel.RetainDay)
 	}

@@ -106,7 +106,8 @@ func (c *Client) DeleteExchange(_ context.Context, name string, ifUnused bool) e
 		ch.lock(lockExchange, name)
 		_, exists := ch.exchange(name)
 		_, bindings, _ := c.tenant.Table().Exchange(name)
-		if deleting = exists && !(ifUnused && bindings > 0); deleting {
+		deleting = exists && !(ifUnused && bindings > 0)
+		if deleting {
 			ch.add(catalog.DropExchange{Tenant: tenant, Name: name})
 		} else if exists {
 			return kernel.Errorf(kernel.CodePrecondition, "exchange", name, "exchange '%s' in vhost '%s' in use", name, tenant)

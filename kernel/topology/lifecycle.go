@@ -37,7 +37,9 @@ func IsTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero
 func keptAsLog(t *kernel.Topic) kernel.Topic {
 	next := *t
 	if IsTemporary(t) {
-		next.Log, next.Auto, next.ExpiresAt = true, false, time.Time{}
+		next.Log = true
+		next.Auto = false
+		next.ExpiresAt = time.Time{}
 		next.Retention = policy.LongerRetention(next.Retention, kernel.RetainWeek)
 	}
 	return next

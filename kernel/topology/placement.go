@@ -109,7 +109,8 @@ func (ch *change) locate(t *kernel.Topic) error {
 		return nil
 	}
 	id, err := ch.requestedGroup(t)
-	if t.Location.Group = id; id == 0 && err == nil {
+	t.Location.Group = id
+	if id == 0 && err == nil {
 		ch.s.placer.place(ch.state, t)
 	}
 	return err

@@ -105,7 +105,8 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 			c.s.limitLog.Warn().Err(err).Str("vhost", r.Tenant).Msg("refused to create a route")
 			return err
 		}
-		if created = !exists; created {
+		created = !exists
+		if created {
 			return ch.createGroup(t, catalog.ShareGroup{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
 		}
 		next := *old

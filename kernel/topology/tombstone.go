@@ -47,7 +47,9 @@ func (s *Service) dropTombstones(ctx context.Context, tenant *metacache.Tenant, 
 		expiry int64
 	}
 	var all []tombstone
-	prefix, now, expired := tombstoneKey(tenant.Name(), ""), s.cfg.Now().UnixMilli(), 0
+	prefix := tombstoneKey(tenant.Name(), "")
+	now := s.cfg.Now().UnixMilli()
+	expired := 0
 	s.view.State().Values(prefix, func(key string, value []byte) {
 		all = append(all, tombstone{key[len(prefix):], tombstoneExpiry(value)})
 		if tombstoneExpiry(value) <= now {

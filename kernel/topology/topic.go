@@ -83,7 +83,8 @@ func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kerne
 		if !ok || !IsLog(t) {
 			return NoTopic(name)
 		}
-		if next, err = fn(t); next != nil {
+		next, err = fn(t)
+		if next != nil {
 			ch.add(catalog.PutTopic{Topic: *next})
 		}
 		return err
@@ -114,7 +115,8 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 			return nil, nil
 		}
 		next := *t
-		if next.Partitions = count; t.Spread != nil {
+		next.Partitions = count
+		if t.Spread != nil {
 			next.Spread = spread(c.s.view.State(), t.Spread, count)
 		}
 		return &next, nil

@@ -308,7 +308,8 @@ func (l *link) dropStaleFilters() {
 // acknowledge removes the n oldest batches, which were delivered.
 func (l *link) acknowledge(n int) {
 	l.mu.Lock()
-	if n = min(n, l.sent); n == 0 {
+	n = min(n, l.sent)
+	if n == 0 {
 		l.mu.Unlock()
 		return
 	}
@@ -319,11 +320,13 @@ func (l *link) acknowledge(n int) {
 	}
 	fetched := l.fetched < done[n-1].lease
 	l.fetched = max(l.fetched, done[n-1].lease)
-	if l.watchdog.Stop(); len(l.queue) > 0 {
+	l.watchdog.Stop()
+	if len(l.queue) > 0 {
 		l.watchdog.Reset(ackTimeout)
 	}
 	l.mu.Unlock()
-	if l.release(done); fetched {
+	l.release(done)
+	if fetched {
 		l.s.changed.notify()
 	}
 }
@@ -333,7 +336,10 @@ func (l *link) reset() (wasUp bool) {
 	l.mu.Lock()
 	l.watchdog.Stop()
 	failed, wasUp := l.queue, l.up
-	l.up, l.queue, l.sent, l.bytes = false, nil, 0, 0
+	l.up = false
+	l.queue = nil
+	l.sent = 0
+	l.bytes = 0
 	for _, b := range failed {
 		for _, id := range b.Lost {
 			l.lost[id] = struct{}{}

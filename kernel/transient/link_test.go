@@ -29,7 +29,9 @@ func feed(size int, r Receipt, to ...*routing.Subscription) {
 }
 
 func TestOneCopyPerNode(t *testing.T) {
-	a, b, r := newTestLink(), newTestLink(), &receipt{}
+	a := newTestLink()
+	b := newTestLink()
+	r := &receipt{}
 	feed(1, r, &routing.Subscription{Link: a, Handle: 2}, &routing.Subscription{Link: b, Handle: 2}, &routing.Subscription{Link: a, Handle: 4, QoS: 1})
 	for l, want := range map[*link][]uint64{a: {2, 4}, b: {2}} {
 		if got := l.next().Messages; len(got) != 1 || !slices.Equal(got[0].Filters, want) {
@@ -39,14 +41,17 @@ func TestOneCopyPerNode(t *testing.T) {
 	if r.held != 1 {
 		t.Errorf("%d holds before the acknowledgement, want 1 for the node with a QoS 1 subscriber", r.held)
 	}
-	if a.acknowledge(1); r.held != 0 || a.bytes != 0 {
+	a.acknowledge(1)
+	if r.held != 0 || a.bytes != 0 {
 		t.Errorf("%d holds and %d bytes after the acknowledgement, want none", r.held, a.bytes)
 	}
 }
 
 func TestBrokenLinkReportsLossBeforeLaterMessages(t *testing.T) {
 	l, r := newTestLink(), &receipt{}
-	inFlight, whileDown, atMostOnce := &routing.Subscription{Link: l, Handle: 2, QoS: 1}, &routing.Subscription{Link: l, Handle: 4, QoS: 1}, &routing.Subscription{Link: l, Handle: 6}
+	inFlight := &routing.Subscription{Link: l, Handle: 2, QoS: 1}
+	whileDown := &routing.Subscription{Link: l, Handle: 4, QoS: 1}
+	atMostOnce := &routing.Subscription{Link: l, Handle: 6}
 	feed(1, r, inFlight)
 	l.next()
 	l.reset()
@@ -73,7 +78,8 @@ func TestFullLink(t *testing.T) {
 		feed(1, nil, &routing.Subscription{Link: l, Handle: 4})
 		go feed(1, nil, reliable)
 		synctest.Wait()
-		if l.next(); l.next() != nil {
+		l.next()
+		if l.next() != nil {
 			t.Error("a full link took another message")
 		}
 		l.acknowledge(1)

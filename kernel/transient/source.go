@@ -109,14 +109,17 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 			return u
 		}
 		delete(src.unsent, f)
-		if size += messageOverhead + len(f.text); len(f.subs) == 0 {
+		size += messageOverhead + len(f.text)
+		if len(f.subs) == 0 {
 			u.Dropped = append(u.Dropped, f.id)
 			continue
 		}
 		u.Put = append(u.Put, &transientpb.Filter{Id: f.id, Tenant: []byte(f.tenant.Name()), Text: []byte(f.text), Reliable: f.reliable > 0})
 		u.Revision = s.cfg.View.State().Revision()
 	}
-	u.Version, u.Delivered, src.delivered = s.version, src.delivered, 0
+	u.Version = s.version
+	u.Delivered = src.delivered
+	src.delivered = 0
 	return u
 }
 

@@ -65,7 +65,9 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 		s.filters[key], s.byID[f.id] = f, f
 	}
 	wasUsed, wasReliable := len(f.subs) > 0, f.reliable > 0
-	sub.filter, sub.entry.ID, sub.since = f, s.ids.Add(1), s.version+1
+	sub.filter = f
+	sub.entry.ID = s.ids.Add(1)
+	sub.since = s.version + 1
 	if old := spec.Replaces; old != nil && f.remove(old) {
 		sub.entry.ID, sub.since = old.entry.ID, old.since // the same ID replaces the table's entry
 	}
@@ -105,7 +107,8 @@ func (f *filter) remove(sub *Subscription) bool {
 		return false
 	}
 	delete(f.subs, sub)
-	if f.list = nil; sub.entry.QoS > 0 {
+	f.list = nil
+	if sub.entry.QoS > 0 {
 		f.reliable--
 	}
 	return true

@@ -100,7 +100,8 @@ func (s *Service) awaitPeers(ctx context.Context, check func(id kernel.ProcessID
 		if ask && len(waiting) > 0 {
 			s.keepLeased(ctx, waiting)
 		}
-		if ask = false; len(waiting) == 0 {
+		ask = false
+		if len(waiting) == 0 {
 			return nil
 		}
 		select {
@@ -153,7 +154,8 @@ func (b *Barrier) Begin() (generation uint64) {
 func (b *Barrier) End(generation uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.open[generation]--; b.open[generation] == 0 {
+	b.open[generation]--
+	if b.open[generation] == 0 {
 		delete(b.open, generation)
 		b.changed.notify()
 	}

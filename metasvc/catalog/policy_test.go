@@ -39,7 +39,8 @@ func TestPoliciesSurviveASnapshot(t *testing.T) {
 	if _, ok := s.Policy("/", true, "p"); !ok {
 		t.Error("DropPolicy also deleted the operator policy of the same name")
 	}
-	if s, _, _ = s.Apply([]Op{DropTenant{"/"}}); s.policies.Len() != 0 {
+	s, _, _ = s.Apply([]Op{DropTenant{"/"}})
+	if s.policies.Len() != 0 {
 		t.Error("policies remain after DropTenant")
 	}
 	if _, _, err = s.Apply([]Op{PutPolicy{own}}); kernel.CodeOf(err) != kernel.CodeNotFound {

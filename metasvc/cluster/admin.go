@@ -208,7 +208,9 @@ func (mgr *Manager) wasRemoved(id string) (found bool) {
 // because a configuration change that waits for a dead voter cannot be undone.
 func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
 	g, _ := v.group(group)
-	left, alive, whole := len(g.GetVoters())-1, 0, 0
+	left := len(g.GetVoters()) - 1
+	alive := 0
+	whole := 0
 	for _, id := range g.GetVoters() {
 		if id != m.Raft {
 			alive, whole = alive+count(v.up(id)), whole+count(v.caughtUp(id, group, nil))

@@ -137,7 +137,9 @@ func (m *member) enter(founds bool) error {
 	case d.identity.Cluster != "":
 		return m.node.Announce(m.t.Context())
 	case founds:
-		d.identity.Cluster, d.identity.Raft, d.founder = "cluster", d.identity.Node, true
+		d.identity.Cluster = "cluster"
+		d.identity.Raft = d.identity.Node
+		d.founder = true
 		m.node.SetBootstrapped("cluster", []byte("secret"))
 		return nil
 	}

@@ -115,10 +115,13 @@ func (a *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newe
 	if one == nil || one.id.Boot != info.Boot {
 		return false
 	}
-	if newest = info.Sequence >= one.info.GetSequence(); newest {
+	newest = info.Sequence >= one.info.GetSequence()
+	if newest {
 		one.info = info
 	}
-	one.at, one.checked, one.refused = time.Now(), one.checked || checked, refused
+	one.at = time.Now()
+	one.checked = one.checked || checked
+	one.refused = refused
 	if refused == nil {
 		one.seen = one.at
 	}

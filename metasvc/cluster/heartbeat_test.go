@@ -97,7 +97,8 @@ func TestFullyReplicatedTimeoutKeepsConnection(t *testing.T) {
 	before := n.links.known(other.Raft, other.Address)
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
-	if n.FullyReplicated(ctx, placedGroup); before == nil || n.links.known(other.Raft, other.Address) != before {
+	n.FullyReplicated(ctx, placedGroup)
+	if before == nil || n.links.known(other.Raft, other.Address) != before {
 		t.Error("the connection did not survive the call's timeout")
 	}
 }
@@ -122,7 +123,8 @@ func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 		}
 	}
 	w.Acknowledged(1, "b", 5, 9000, true)
-	if p = w.of[watermarkKey{1, "b"}]; !p.near(5, 9100) {
+	p = w.of[watermarkKey{1, "b"}]
+	if !p.near(5, 9100) {
 		t.Error("voter is not caught up after acknowledging entries of the new term")
 	}
 }

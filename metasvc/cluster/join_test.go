@@ -96,7 +96,9 @@ func TestSeedBootstrappedAnotherCluster(t *testing.T) {
 		m.stop()
 	}
 	replacement := newDir("1")
-	replacement.identity.Cluster, replacement.identity.Raft, replacement.founder = "another", "1", true
+	replacement.identity.Cluster = "another"
+	replacement.identity.Raft = "1"
+	replacement.founder = true
 	if _, err := start(t, replacement, first); err != nil {
 		t.Fatal(err)
 	}

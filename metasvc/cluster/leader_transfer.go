@@ -79,7 +79,9 @@ func (mgr *Manager) transferStep(v *view, g *Replica, l *leadership) step {
 			return g.handOver(ctx, to)
 		}
 	}
-	better, most, preferred := "", own.Reach, ""
+	better := ""
+	most := own.Reach
+	preferred := ""
 	for _, id := range v.successors(g.ID) {
 		switch i := v.infos[id]; {
 		case slices.Contains(v.replica(v.self, g.ID).Behind, id):

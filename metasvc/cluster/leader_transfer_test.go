@@ -29,7 +29,8 @@ func (d *firewallListener) Accept() (net.Conn, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.conns = append(d.conns, c); d.isShut {
+	d.conns = append(d.conns, c)
+	if d.isShut {
 		_ = c.Close()
 	}
 	return c, nil
@@ -109,7 +110,8 @@ func TestDiskShortage(t *testing.T) {
 		v := &view{self: "0", state: &catalog.State{}, infos: map[string]*Info{}}
 		for i, state := range voters {
 			id := strconv.Itoa(i)
-			if g.Voters = append(g.Voters, id); state != 'd' {
+			g.Voters = append(g.Voters, id)
+			if state != 'd' {
 				v.infos[id] = &Info{Low: state == 'l', Groups: []*GroupInfo{g}}
 			}
 		}
@@ -137,7 +139,8 @@ func TestLeadershipReturnsToPreferredNode(t *testing.T) {
 	}
 	list[0] = back
 	for begun := time.Now(); time.Since(begun) < 2*handBackTime; {
-		if propose(t, list...); leading(list) == back {
+		propose(t, list...)
+		if leading(list) == back {
 			t.Fatal("leadership returned to a node that lacks segments")
 		}
 		<-time.After(100 * time.Millisecond)

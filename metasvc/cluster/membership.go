@@ -40,7 +40,8 @@ func (w *wanted) next(have []raftgroup.Server) change {
 	known := map[string]raftgroup.Server{}
 	voters, up := 0, 0
 	for _, s := range have {
-		if known[s.ID] = s; !s.Learner {
+		known[s.ID] = s
+		if !s.Learner {
 			voters++
 			up += count(w.up(s.ID))
 		}

@@ -89,7 +89,8 @@ func (v *view) leaderless(group uint32) error {
 	g, _ := v.group(group)
 	up, including := 0, ""
 	for _, id := range g.GetVoters() {
-		if up += count(v.up(id)); id == v.self {
+		up += count(v.up(id))
+		if id == v.self {
 			including = ", including this node"
 		}
 	}

@@ -202,7 +202,9 @@ func (p *planner) addGroup() bool {
 // The replica of a preferred leader is the last choice.
 func (p *planner) moveReplica() bool {
 	var group *planGroup
-	index, to, best := 0, "", 0
+	index := 0
+	to := ""
+	best := 0
 	for _, g := range p.groups {
 		n := p.candidate(g)
 		if n == nil || n.low || !p.settled(g) {
@@ -217,7 +219,10 @@ func (p *planner) moveReplica() bool {
 				gain = 1
 			}
 			if gain > best {
-				group, index, to, best = g, i, n.raft, gain
+				group = g
+				index = i
+				to = n.raft
+				best = gain
 			}
 		}
 	}

@@ -148,7 +148,8 @@ func TestPlanWaitsForVotersOfNewGroup(t *testing.T) {
 	}
 	for _, voters := range [][]string{nil, {"3"}, {"3", "1"}, {"3", "1", "2"}} {
 		g.voters = voters
-		if p.plan(); g.Ready != (len(voters) == 3) {
+		p.plan()
+		if g.Ready != (len(voters) == 3) {
 			t.Errorf("with voters %v: ready = %v", voters, g.Ready)
 		}
 	}
@@ -180,11 +181,13 @@ func TestPlanKeepsPinnedLeaders(t *testing.T) {
 		t.Errorf("changes after pinning one group = %+v, want none", changed)
 	}
 	p.grow(9)
-	if p.converge(t); g.Replicas[0] != "2" || !g.Pinned {
+	p.converge(t)
+	if g.Replicas[0] != "2" || !g.Pinned {
 		t.Errorf("after growth the pinned group is %+v, want node 2 first", g.DataGroup)
 	}
 	p.nodes[1].state = nodeLeaving
-	if p.converge(t); g.Pinned {
+	p.converge(t)
+	if g.Pinned {
 		t.Error("the pin outlived its node")
 	}
 }

@@ -109,7 +109,9 @@ func (p *watermark) near(term, last uint64) bool { return p.in == term && p.inde
 
 // behind lists the lagging members of a group that this node leads.
 func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []string) {
-	term, last, self := g.Term(), g.LastIndex(), w.node.Self().Raft
+	term := g.Term()
+	last := g.LastIndex()
+	self := w.node.Self().Raft
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range g.Servers() {

@@ -96,7 +96,8 @@ func TestRolledBackLeader(t *testing.T) {
 	var lead *member
 	var old *dir
 	until(t, "all followers record the entries of a stable leader", func() bool { // a busy machine may cause an election
-		if lead = placedLeader(list); lead == nil {
+		lead = placedLeader(list)
+		if lead == nil {
 			return false
 		}
 		term := lead.dataGroup.Term()

@@ -79,7 +79,9 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 		}
 		r := kernel.ClusterReplica{Group: d.ID, Leads: leader == c.Raft, Votes: slices.Contains(g.GetVoters(), c.Raft),
 			FullyReplicated: own.GetFullyReplicated(), Behind: slices.Contains(g.GetBehind(), c.Raft), Applied: own.GetApplied()}
-		leads, votes, lags = leads || r.Leads, votes || r.Votes, lags || !r.FullyReplicated || r.Behind || assigned && !r.Votes
+		leads = leads || r.Leads
+		votes = votes || r.Votes
+		lags = lags || !r.FullyReplicated || r.Behind || assigned && !r.Votes
 		out.Replicas = append(out.Replicas, r)
 	}
 	switch {
@@ -121,7 +123,9 @@ func (v *view) diskShortage() (s DiskShortage) {
 			s.Leader = v.name(leader)
 		}
 		// At least one voter must be low: unreachable ones alone are not a disk problem.
-		voters, low, down := len(g.GetVoters()), 0, 0
+		voters := len(g.GetVoters())
+		low := 0
+		down := 0
 		for _, id := range g.GetVoters() {
 			low, down = low+count(v.infos[id].GetLow()), down+count(!v.up(id))
 		}

@@ -53,7 +53,9 @@ func (a *testAuthority) newKey() *ecdsa.PrivateKey {
 }
 
 func (a *testAuthority) sign(c *x509.Certificate, key *ecdsa.PrivateKey) []byte {
-	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(-time.Hour), time.Now().Add(cmp.Or(a.life, time.Hour))
+	c.SerialNumber = big.NewInt(time.Now().UnixNano())
+	c.NotBefore = time.Now().Add(-time.Hour)
+	c.NotAfter = time.Now().Add(cmp.Or(a.life, time.Hour))
 	parent := a.cert
 	if parent == nil {
 		parent = c
@@ -171,7 +173,9 @@ func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 	expired := *ours.node("2")
 	ours.life = 0
 	for name, files := range map[string]TLS{"expired": expired, "wrong node": *ours.node("3"), "wrong CA": {CA: files.CA, Cert: theirs.node("1").Cert, Key: filepath.Join(theirs.dir, "1-key.pem")}} {
-		k.files, k.read, k.lastError = files, time.Time{}, time.Time{}
+		k.files = files
+		k.read = time.Time{}
+		k.lastError = time.Time{}
 		if name == "expired" {
 			k.node = "2"
 		}

@@ -72,7 +72,8 @@ func (v *view) group(id uint32) (best *GroupInfo, leader string) {
 		if g == nil || best != nil && (g.Term < best.Term || g.Term == best.Term && (best.Leads || !g.Leads && g.Last <= best.Last)) {
 			continue
 		}
-		if best, leader = g, ""; g.Leads {
+		best, leader = g, ""
+		if g.Leads {
 			leader = raftID
 		}
 	}

@@ -119,7 +119,8 @@ func TestLockModes(t *testing.T) {
 			withCluster(t, 3, func(t *testing.T, c *testCluster) {
 				runs := 0
 				c.nodes[0].update(t, func(tx *Tx) error {
-					if runs++; runs == 1 {
+					runs++
+					if runs == 1 {
 						c.nodes[1].update(t, func(tx *Tx) error { test.first(tx, "k"); return increment("a")(tx) })
 					}
 					test.second(tx, "k")

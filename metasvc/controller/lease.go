@@ -51,7 +51,8 @@ func (l *lease) report() {
 	defer l.mu.Unlock()
 	left := time.Duration(l.until.Load()) - l.now()
 	held := left > 0
-	if l.timer.Stop(); held {
+	l.timer.Stop()
+	if held {
 		l.timer.Reset(left)
 	}
 	if held == l.reported {

@@ -81,7 +81,8 @@ func (q *lockQueue) release(turns []*lockTurn) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, t := range turns {
-		if t.holders--; t.holders == 0 {
+		t.holders--
+		if t.holders == 0 {
 			close(t.done)
 			if q.last[t.key] == t {
 				delete(q.last, t.key)
@@ -131,7 +132,8 @@ func (h *lockHistory) record(set lockSet, revision uint64) {
 	h.latest = max(h.latest, revision)
 	for key, exclusive := range set {
 		use := h.current[key]
-		if use.any = max(use.any, revision); exclusive {
+		use.any = max(use.any, revision)
+		if exclusive {
 			use.exclusive = revision
 		}
 		h.current[key] = use

@@ -67,7 +67,8 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 				return 0, err
 			}
 			defer release()
-			if locked = true; waited {
+			locked = true
+			if waited {
 				continue
 			}
 		}
@@ -126,7 +127,8 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 		return nil, nil, errUnconfirmed
 	}
 	// The response may be to a repeated request, so only the replica knows the outcome.
-	if res, err = tracker.Result(); res != nil && sync && c.sync(ctx, res.Revision) != nil {
+	res, err = tracker.Result()
+	if res != nil && sync && c.sync(ctx, res.Revision) != nil {
 		return nil, nil, errUnconfirmed
 	}
 	return res, resp.Refused.Err(), err

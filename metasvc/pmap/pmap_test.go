@@ -105,7 +105,8 @@ func TestMapIsBalanced(t *testing.T) {
 			full := m
 			rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 			for n, k := range keys {
-				if m = m.Delete(k); m.Has(k) {
+				m = m.Delete(k)
+				if m.Has(k) {
 					t.Fatalf("key %s exists after Delete", k)
 				}
 				if n%500 == 0 {

@@ -76,7 +76,8 @@ func matchesPropertiesKey(given, propertiesKey string) bool {
 	if err != nil || key == "" {
 		return false
 	}
-	if key = escapeKey(plain); more {
+	key = escapeKey(plain)
+	if more {
 		key += "~" + args
 	}
 	return key == propertiesKey
@@ -187,7 +188,9 @@ func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 // bindingsBetween returns the bindings between the source and destination in the path.
 // Both must exist.
 func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
-	vhost, source, target := c.args[0], pathExchange(c.args[1]), c.args[2]
+	vhost := c.args[0]
+	source := pathExchange(c.args[1])
+	target := c.args[2]
 	if _, ok := c.s.status.Exchange(vhost, source); !ok {
 		return nil, errNotFound
 	}

@@ -25,7 +25,9 @@ func (f *fakeCluster) Nodes(bool) []kernel.ClusterNode { return f.nodes }
 // startWithoutQuorum serves the API of f, which also checks the logins.
 func startWithoutQuorum(t *testing.T, f *fakeCluster) *testNode {
 	return start(t, func(b *backend) {
-		b.logins, b.node, b.cluster = f, f, f
+		b.logins = f
+		b.node = f
+		b.cluster = f
 		b.waitReady = func(context.Context) error { return errors.New("no quorum") }
 	})
 }

@@ -66,7 +66,9 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 	info.Host, info.Port = hostPort(x.Local)
 	if tls := x.Tls; tls != nil {
 		info.TLSVersion = strings.Replace(tls.Version, "TLS ", "tlsv", 1) // RabbitMQ's spelling
-		info.TLSCipher, info.PeerSubject, info.PeerIssuer = tls.Cipher, string(tls.PeerSubject), string(tls.PeerIssuer)
+		info.TLSCipher = tls.Cipher
+		info.PeerSubject = string(tls.PeerSubject)
+		info.PeerIssuer = string(tls.PeerIssuer)
 	}
 	info.Received, info.ReceivedDetails = counter(x.Traffic, statuspb.BytesIn)
 	info.Sent, info.SentDetails = counter(x.Traffic, statuspb.BytesOut)

@@ -54,7 +54,9 @@ func (s *Server) consumerInfo(m *status.Consumer) consumerInfo {
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(x.Remote)
 	if m.Member != nil {
-		info.Active, info.Activity, info.Timeout = !isStandby(m.Member), activityNames[m.Member.Activity], m.Member.Timeout
+		info.Active = !isStandby(m.Member)
+		info.Activity = activityNames[m.Member.Activity]
+		info.Timeout = m.Member.Timeout
 	}
 	return info
 }

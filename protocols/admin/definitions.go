@@ -153,7 +153,10 @@ func (l *limitsTable) UnmarshalJSON(b []byte) error {
 // restrictTo moves all objects to an existing virtual host and drops those that are not
 // specific to one. The virtual host takes the file's limits and default queue type.
 func (d *definitions) restrictTo(t *kernel.Tenant) {
-	d.Users, d.Permissions, d.TopicPermissions, d.Globals = nil, nil, nil, nil
+	d.Users = nil
+	d.Permissions = nil
+	d.TopicPermissions = nil
+	d.Globals = nil
 	d.VHosts = []vhostImport{{
 		Name: t.Name, Limits: d.Limits, vhostBody: vhostBody{Description: t.Description, Tags: t.Tags, DefaultType: d.Metadata.DefaultType},
 	}}

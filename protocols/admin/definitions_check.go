@@ -221,7 +221,8 @@ func (p *importPlan) addPermissions(d *definitions) {
 	unrestricted := map[objectKey]error{}
 	for _, v := range d.TopicPermissions {
 		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Write, v.Read), kernel.CheckName("exchange", v.Exchange))
-		if p.check("topic permission", v.VHost, v.User, err); err != nil {
+		p.check("topic permission", v.VHost, v.User, err)
+		if err != nil {
 			unrestricted[objectKey{v.VHost, v.User}] = errors.New("a topic permission that restricts it is invalid")
 			continue
 		}
@@ -229,7 +230,8 @@ func (p *importPlan) addPermissions(d *definitions) {
 	}
 	for _, v := range d.Permissions {
 		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Configure, v.Write, v.Read), unrestricted[objectKey{v.VHost, v.User}])
-		if p.check("permission", v.VHost, v.User, err); err == nil {
+		p.check("permission", v.VHost, v.User, err)
+		if err == nil {
 			p.permissions = append(p.permissions, kernel.Permission{Tenant: v.VHost, User: v.User, Configure: v.Configure, Write: v.Write, Read: v.Read})
 		}
 	}
@@ -270,7 +272,8 @@ func (p *importPlan) addPolicy(vhost string, operator bool, name string, body po
 				p.check("key of policy", vhost, name, errors.New(cmp.Or(reason, err.Error())))
 			}
 		}
-		if body.Definition = &valid; len(valid) == 0 {
+		body.Definition = &valid
+		if len(valid) == 0 {
 			return nil
 		}
 	}
@@ -436,7 +439,8 @@ func (p *importPlan) addBinding(v *bindingImport) error {
 	if err := topology.CheckBinding(kind, &b); err != nil {
 		return err
 	}
-	if _, ok = p.routingType(v.VHost, b.Queue); !b.ToExchange {
+	_, ok = p.routingType(v.VHost, b.Queue)
+	if !b.ToExchange {
 		ok = p.hasDestination(v.VHost, b.Queue)
 	}
 	if !ok {

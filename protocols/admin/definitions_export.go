@@ -153,7 +153,9 @@ type userDefinition struct {
 func exportUser(u *kernel.User) userDefinition {
 	d := userDefinition{userInfo: describeUser(u)}
 	if u.Password.Algorithm == kernel.HashBcrypt {
-		d.Bcrypt, d.Hash, d.Algorithm = d.Hash, "", string(kernel.HashSHA256)
+		d.Bcrypt = d.Hash
+		d.Hash = ""
+		d.Algorithm = string(kernel.HashSHA256)
 	}
 	return d
 }
@@ -279,13 +281,16 @@ var ownPolicyKeys = []string{"retention-age", "retention-bytes", "deduplication-
 // RabbitMQ, and in full as one of the trivium_policies.
 func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	s := e.c.s
-	portable, own, parameters := []policyInfo{}, []policyInfo{}, []parameterDefinition{}
+	portable := []policyInfo{}
+	own := []policyInfo{}
+	parameters := []parameterDefinition{}
 	for _, p := range s.topology.Policies() {
 		if !slices.Contains(vhosts, p.Tenant) {
 			continue
 		}
 		info := s.policyInfo(&p)
-		if info.VHost = tag(p.Tenant); p.Operator {
+		info.VHost = tag(p.Tenant)
+		if p.Operator {
 			value := fields{"pattern": info.Pattern, "apply-to": info.ApplyTo, "definition": info.Definition, "priority": info.Priority}
 			parameters = append(parameters, parameterDefinition{info.VHost, operatorPolicies, p.Name, value})
 			continue

@@ -312,7 +312,8 @@ type importProgress struct {
 }
 
 func (p *importProgress) step() {
-	if p.done++; p.report != nil {
+	p.done++
+	if p.report != nil {
 		p.report(p.done, p.total)
 	}
 }

@@ -60,7 +60,9 @@ func describeGroup(g *status.ShareGroup) groupInfo {
 	case g.Address.IsOwn():
 		info.Kind = "queue"
 	case isSession:
-		info.Kind, info.Client, info.Name = "session", client, g.Address.Group+"/"+g.Address.Topic
+		info.Kind = "session"
+		info.Client = client
+		info.Name = g.Address.Group + "/" + g.Address.Topic
 	case g.Address.IsPrivate():
 		info.Kind, info.Name = "route", g.Address.Group
 	}

@@ -100,7 +100,8 @@ const localAlarms = "There are alarms in effect on the node"
 // checkLocalAlarms is GET /api/health/checks/local-alarms. It also fails if the node is not ready.
 func checkLocalAlarms(c *call) error {
 	on := c.s.activeAlarms()
-	if delete(on, "replicas"); len(on) > 0 {
+	delete(on, "replicas")
+	if len(on) > 0 {
 		return c.checkResult(localAlarms, map[string]any{"alarms": describeAlarms(c.s.id, on)})
 	}
 	return checkReady(c)

@@ -145,7 +145,8 @@ func (g *kafkaGroupDetails) asGroup() groupInfo {
 		info.Topics = append(info.Topics, o.topic.Name)
 	}
 	info.Topics = slices.Compact(info.Topics)
-	if info.Topic = strings.Join(info.Topics, ","); !g.Incomplete {
+	info.Topic = strings.Join(info.Topics, ",")
+	if !g.Incomplete {
 		info.groupStats = &groupStats{Members: g.Members, Ready: g.Lag, Lag: g.Lag}
 	}
 	return info

@@ -196,7 +196,8 @@ func (k *sortKey) set(v reflect.Value) {
 	case v.CanFloat():
 		k.class, k.number = 1, v.Float()
 	case v.Kind() == reflect.Bool:
-		if k.class = 1; v.Bool() {
+		k.class = 1
+		if v.Bool() {
 			k.number = 1
 		}
 	case v.Kind() == reflect.String:

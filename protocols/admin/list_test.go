@@ -88,7 +88,8 @@ func TestLookup(t *testing.T) {
 		"message_stats":                  {},
 	} {
 		var got sortKey
-		if got.set(lookup(reflect.ValueOf(row), strings.Split(column, "."))); got != want {
+		got.set(lookup(reflect.ValueOf(row), strings.Split(column, ".")))
+		if got != want {
 			t.Errorf("%s: got %+v, want %+v", column, got, want)
 		}
 	}

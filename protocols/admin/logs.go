@@ -165,7 +165,8 @@ func describeLogConsumer(m *status.Consumer) logConsumerInfo {
 		User: string(x.User), Prefetch: int(m.Prefetch), Standby: isStandby(m.Member),
 	}
 	if x.Protocol == "amqp" {
-		if info.Name = string(m.Tag); m.Pull {
+		info.Name = string(m.Tag)
+		if m.Pull {
 			info.Name = "basic.get"
 		}
 	}

@@ -106,8 +106,13 @@ func (c *call) loadSessions(vhost string, rows map[string]*sessionRow) error {
 
 func (row *sessionRow) describe(s *session.Status, connection string, groups map[kernel.ShareGroupAddress]*status.ShareGroup) {
 	info := &row.info
-	row.found, info.User, info.Durable, info.Expiry = true, s.Owner, s.Durable, int64(s.Expiry.Seconds())
-	info.Connected, info.Connection, info.Subscriptions = s.Connection != 0, connection, len(s.Subscriptions)
+	row.found = true
+	info.User = s.Owner
+	info.Durable = s.Durable
+	info.Expiry = int64(s.Expiry.Seconds())
+	info.Connected = s.Connection != 0
+	info.Connection = connection
+	info.Subscriptions = len(s.Subscriptions)
 	if s.Expiry == kernel.SessionForever {
 		info.Expiry = -1
 	}
@@ -118,8 +123,12 @@ func (row *sessionRow) describe(s *session.Status, connection string, groups map
 		d := mqttSubscriptionInfo{Filter: sub.Filter, QoS: sub.QoS}
 		if sub.Group != nil && groups[*sub.Group] != nil {
 			g := groups[*sub.Group]
-			d.Topic, d.TopicKind, d.Ready, d.Unacked = g.Address.Topic, topicKinds[g.Address.Kind], g.Count(statuspb.Ready), g.Count(statuspb.Unacked)
-			if info.Incomplete = info.Incomplete || g.Stats == nil; g.Address.IsSession() {
+			d.Topic = g.Address.Topic
+			d.TopicKind = topicKinds[g.Address.Kind]
+			d.Ready = g.Count(statuspb.Ready)
+			d.Unacked = g.Count(statuspb.Unacked)
+			info.Incomplete = info.Incomplete || g.Stats == nil
+			if g.Address.IsSession() {
 				info.Ready, info.Unacked = info.Ready+d.Ready, info.Unacked+d.Unacked
 			}
 		}
@@ -222,10 +231,13 @@ func listRetained(c *call) error {
 	if err := c.reserve(messagesMemory); err != nil {
 		return err
 	}
-	messages, bytes, more := []retainedInfo{}, 0, false
+	messages := []retainedInfo{}
+	bytes := 0
+	more := false
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		return c.s.broker.Retained.Browse(c.r.Context(), conn.Client, cmp.Or(q.Get("filter"), "#"), q.Get("after"), func(topic string, r *kernel.Record) bool {
-			if more = len(messages) == limits.count || bytes >= maxBrowseBytes; more {
+			more = len(messages) == limits.count || bytes >= maxBrowseBytes
+			if more {
 				return false
 			}
 			m := retainedInfo{Topic: topic, QoS: 1, Timestamp: max(r.Timestamp, 0), payloadInfo: describePayload(r.Value, limits.truncate)}

@@ -57,7 +57,8 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 				members = slices.DeleteFunc(members, func(id string) bool { return id == n.Name })
 			}
 		}
-		if info.Online = nodeNames(members); leader != "" {
+		info.Online = nodeNames(members)
+		if leader != "" {
 			info.Leader, info.Node = nodeName(leader), nodeName(leader)
 		} else if len(info.Members) > 0 {
 			info.Node = info.Members[0]
@@ -67,7 +68,8 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 		}
 		c.placements[loc] = info
 	}
-	if info.State = stateOf(answered); !answered {
+	info.State = stateOf(answered)
+	if !answered {
 		info.Leader = ""
 	}
 	return info

@@ -248,7 +248,9 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 	info.placementInfo = c.placement(q.Topic.Location, q.Stats != nil)
 	if t, ok := c.s.broker.View.Tenant(q.Address.Tenant); ok {
 		p := t.QueuePolicies(q.Topic, q.Spec)
-		info.Policy, info.OperatorPol, info.EffectivePol = policyName(p.Policy), policyName(p.Operator), c.s.cfg.Mapper.Values(p.Definition())
+		info.Policy = policyName(p.Policy)
+		info.OperatorPol = policyName(p.Operator)
+		info.EffectivePol = c.s.cfg.Mapper.Values(p.Definition())
 	}
 	g := q.Stats
 	if g == nil {
@@ -265,7 +267,8 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		info.IdleSince = time.UnixMilli(since).UTC().Format(idleSinceLayout)
 	}
 	if d := q.Queue(); d != nil && d.Type == kernel.Quorum {
-		if info.DeliveryLimit = g.DeliveryLimit; g.DeliveryLimit < 0 {
+		info.DeliveryLimit = g.DeliveryLimit
+		if g.DeliveryLimit < 0 {
 			info.DeliveryLimit = "unlimited"
 		}
 	}
@@ -297,7 +300,9 @@ func (s *Server) defineQueue(q *status.ShareGroup) queueInfo {
 	info := queueInfo{Name: q.Name, VHost: q.Address.Tenant, Type: "classic", Durable: !q.Topic.Volatile(), Arguments: map[string]any{}}
 	if d := q.Queue(); d != nil {
 		info.Type = d.Type.String()
-		info.Durable, info.AutoDelete, info.Exclusive = d.Durable, d.AutoDelete, d.Exclusive
+		info.Durable = d.Durable
+		info.AutoDelete = d.AutoDelete
+		info.Exclusive = d.Exclusive
 		info.Arguments = s.cfg.Mapper.Values(d.Arguments)
 		if d.Type != kernel.Classic {
 			info.Arguments["x-queue-type"] = info.Type

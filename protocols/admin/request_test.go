@@ -26,14 +26,16 @@ func TestPreAuthTimeout(t *testing.T) {
 				t.Errorf("unauthenticated deadline: got %v, want %v; error %v", d.read.Sub(now), want, err)
 			}
 		}
-		if _ = c.SetReadDeadline(time.Time{}); d.read != now.Add(preAuthTimeout) {
+		_ = c.SetReadDeadline(time.Time{})
+		if d.read != now.Add(preAuthTimeout) {
 			t.Errorf("unauthenticated connection without a deadline: got %v, want preAuthTimeout", d.read.Sub(now))
 		}
 		c.markAuthenticated()
 		if d.read != now.Add(readTimeout) {
 			t.Errorf("deadline after login: got %v, want readTimeout", d.read.Sub(now))
 		}
-		if _ = c.SetReadDeadline(now.Add(idleTimeout)); d.read != now.Add(idleTimeout) {
+		_ = c.SetReadDeadline(now.Add(idleTimeout))
+		if d.read != now.Add(idleTimeout) {
 			t.Errorf("authenticated idle deadline: got %v, want idleTimeout", d.read.Sub(now))
 		}
 	})

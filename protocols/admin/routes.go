@@ -191,7 +191,8 @@ func newTable() (t routeTable) {
 		e.check = e.local && i < len(resources)+len(checkResources)
 		allow := []string{http.MethodOptions}
 		for m := range r.methods {
-			if allow = append(allow, m); m == http.MethodGet {
+			allow = append(allow, m)
+			if m == http.MethodGet {
 				allow = append(allow, http.MethodHead)
 			}
 		}

@@ -294,11 +294,13 @@ func TestQueueShape(t *testing.T) {
 		t.Errorf("page:\n%s\nwant\n%s", body, want)
 	}
 	for _, column := range []string{"messages", "message_bytes"} {
-		if _, body = get(t, base, "/api/queues?sort_reverse=true&columns=name&sort="+column); !strings.HasPrefix(body, `[{"name":"b/c"}`) {
+		_, body = get(t, base, "/api/queues?sort_reverse=true&columns=name&sort="+column)
+		if !strings.HasPrefix(body, `[{"name":"b/c"}`) {
 			t.Errorf("sorted by %s: got %s, want b/c first", column, body)
 		}
 	}
-	if _, body = get(t, base, "/api/queues?name=%5Ea&use_regex=true&columns=name"); body != `[{"name":"a"}]` {
+	_, body = get(t, base, "/api/queues?name=%5Ea&use_regex=true&columns=name")
+	if body != `[{"name":"a"}]` {
 		t.Errorf("by regular expression: %s", body)
 	}
 }

@@ -132,7 +132,9 @@ func putTopicRoute(c *call) error {
 	if err := requireKeys("topic", body.Topic == ""); err != nil {
 		return err
 	}
-	body.VHost, body.Name, body.User = c.args[0], c.args[1], cmp.Or(body.User, c.user.Name)
+	body.VHost = c.args[0]
+	body.Name = c.args[1]
+	body.User = cmp.Or(body.User, c.user.Name)
 	if body.User != c.user.Name && !c.hasRole(roleAdministrator) {
 		return unauthorised("Only an administrator may set a route for another user")
 	}

@@ -72,7 +72,8 @@ func nonNil(tags []string) []string {
 func (s *Server) vhostInfo(t *kernel.Tenant, sum *vhostTotals) vhostInfo {
 	states := map[string]string{nodeName(s.id): "running"}
 	for _, n := range s.node.Nodes(false) {
-		if states[nodeName(n.Name)] = "running"; !isOnline(&n) {
+		states[nodeName(n.Name)] = "running"
+		if !isOnline(&n) {
 			states[nodeName(n.Name)] = "nodedown"
 		}
 	}
@@ -127,7 +128,8 @@ func (w *tagList) UnmarshalJSON(b []byte) error {
 	}
 	*w = tagList{}
 	for _, tag := range strings.Split(text, ",") {
-		if tag = strings.TrimSpace(tag); tag != "" {
+		tag = strings.TrimSpace(tag)
+		if tag != "" {
 			*w = append(*w, tag)
 		}
 	}

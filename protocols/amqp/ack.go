@@ -98,7 +98,11 @@ func (c *conn) batchSettle(e *unackedEntry, how kernel.Outcome) {
 		return
 	}
 	k.flushRun()
-	k.hasRun, k.runOutcome, k.runPartition, k.runFirst, k.runLast = true, how, e.partition, e.offset, e.offset
+	k.hasRun = true
+	k.runOutcome = how
+	k.runPartition = e.partition
+	k.runFirst = e.offset
+	k.runLast = e.offset
 }
 
 func (k *consumer) flushRun() {
@@ -242,7 +246,9 @@ func (u *unacked) trim() {
 		u.settled--
 	}
 	if u.head == len(u.entries) {
-		u.entries, u.head, u.settled = u.entries[:0], 0, 0
+		u.entries = u.entries[:0]
+		u.head = 0
+		u.settled = 0
 		return
 	}
 	if u.settled < compactThreshold || u.settled*2 < len(u.entries)-u.head {
@@ -255,7 +261,9 @@ func (u *unacked) trim() {
 		}
 	}
 	clear(u.entries[len(kept):])
-	u.entries, u.head, u.settled = kept, 0, 0
+	u.entries = kept
+	u.head = 0
+	u.settled = 0
 }
 
 // all yields the unsettled deliveries in order.

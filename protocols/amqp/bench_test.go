@@ -25,7 +25,8 @@ func (p *nullPublisher) RetainAt(exchange, key string, r *kernel.Record, opt ker
 
 func (p *nullPublisher) ToExchange(_, _ string, _ *kernel.Record, _ kernel.PublishOptions, token uint64) (int, error) {
 	p.done.Completed(token, kernel.Result{})
-	if p.n++; p.n%64 == 0 {
+	p.n++
+	if p.n%64 == 0 {
 		p.done.Flush()
 	}
 	return 1, nil

@@ -119,7 +119,8 @@ func (c *conn) hold(h heldPublish) error {
 	b := &c.blocked
 	size := len(h.body) + len(h.header) + heldOverhead
 	fits := len(b.list) == 0 || b.bytes+size <= c.srv.cfg.BlockedBuffer
-	if fits = fits && c.srv.in.Take(size, 0, nil); !fits {
+	fits = fits && c.srv.in.Take(size, 0, nil)
+	if !fits {
 		// Without a leader, acks would free nothing, so the client may wait.
 		if !b.client.Alarms().Leader.On && c.holdsDeliveries() {
 			return exceptionf(wire.ResourceError, "the node is low on %s and the buffer for blocked publishes is full (limit %d bytes, amqp.blocked_buffer)",

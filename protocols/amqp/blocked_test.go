@@ -61,7 +61,8 @@ func TestCloseWhileBlocked(t *testing.T) {
 					}
 					switch m := m.(type) {
 					case *wire.BasicNack:
-						if told = int(m.DeliveryTag); tc.stored > 0 {
+						told = int(m.DeliveryTag)
+						if tc.stored > 0 {
 							t.Errorf("got %+v, want no nack when the messages are stored", m)
 						}
 						continue

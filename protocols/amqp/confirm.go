@@ -140,7 +140,10 @@ func (w *confirms) Flush() {
 
 // flushRuns confirms the completed prefix of the window and advances base.
 func (w *confirms) flushRuns() {
-	first, last, run := uint64(0), uint64(0), sent // appendConfirm skips sent
+	// appendConfirm skips sent
+	first := uint64(0)
+	last := uint64(0)
+	run := sent
 	for ; w.base < w.next; w.base++ {
 		o := *w.at(w.base)
 		if o == pending {

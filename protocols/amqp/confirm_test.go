@@ -50,12 +50,16 @@ func TestConfirmsDoNotSpan(t *testing.T) {
 		}
 		m, err := wire.ReadMethod(fr.Payload)
 		must(t, err)
-		name, tag, multiple := "ack", uint64(0), false
+		name := "ack"
+		tag := uint64(0)
+		multiple := false
 		switch m := m.(type) {
 		case *wire.BasicAck:
 			tag, multiple = m.DeliveryTag, m.Multiple
 		case *wire.BasicNack:
-			name, tag, multiple = "nack", m.DeliveryTag, m.Multiple
+			name = "nack"
+			tag = m.DeliveryTag
+			multiple = m.Multiple
 		}
 		s := fmt.Sprint(name, " ", tag)
 		if multiple {

@@ -282,7 +282,8 @@ func (c *conn) frame(fr wire.Frame) error {
 	}
 	ch := c.last
 	if ch == nil || ch.id != fr.Channel {
-		if ch = c.channels[fr.Channel]; ch == nil {
+		ch = c.channels[fr.Channel]
+		if ch == nil {
 			return c.unopenedChannelFrame(fr)
 		}
 		c.last = ch

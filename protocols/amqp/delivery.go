@@ -80,10 +80,19 @@ func (e *encoder) trim() {
 func (e *encoder) read(v *kernel.View, topic string) {
 	e.props = wire.Properties{Flags: wire.HasDeliveryMode, DeliveryMode: deliveryPersistent}
 	e.table, e.text = e.table[:0], e.text[:0]
-	e.exchange, e.route, e.correlation, e.rawTable, e.deaths = "", nil, nil, nil, nil
+	e.exchange = ""
+	e.route = nil
+	e.correlation = nil
+	e.rawTable = nil
+	e.deaths = nil
 	e.deathHeaders = e.deathHeaders[:0]
-	e.responseTopic, e.identity, e.isReply = nil, e.identity[:0], false
-	e.hasExchange, e.hasQoS, e.hasRoute, e.hasRawTable = false, false, false, false
+	e.responseTopic = nil
+	e.identity = e.identity[:0]
+	e.isReply = false
+	e.hasExchange = false
+	e.hasQoS = false
+	e.hasRoute = false
+	e.hasRawTable = false
 
 	it := v.Headers()
 	own := v.IsBrokerEncoded()
@@ -102,7 +111,8 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	if !e.offerReply() {
 		e.setCorrelationID()
 	}
-	if e.tombstone = v.Value == nil; e.tombstone {
+	e.tombstone = v.Value == nil
+	if e.tombstone {
 		e.table = wire.AppendBoolField(e.table, headerTombstone, true)
 	}
 	if e.fromKafka {

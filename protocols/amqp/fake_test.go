@@ -334,7 +334,8 @@ func (q *fakeQueue) pump() {
 	for tried := 0; tried < len(q.members) && len(q.ready) > 0; {
 		q.turn++
 		m := q.members[q.turn%len(q.members)]
-		if m.credit -= int(m.back.Swap(0)); m.credit <= 0 {
+		m.credit -= int(m.back.Swap(0))
+		if m.credit <= 0 {
 			tried++
 			continue
 		}

@@ -75,7 +75,9 @@ func (k *consumer) releaseReservation() (refused int) {
 	o := k.ch.c.out
 	o.mu.Lock()
 	o.reserved -= k.reserved
-	refused, k.reserved, k.deniedBytes = k.deniedBytes, 0, 0
+	refused = k.deniedBytes
+	k.reserved = 0
+	k.deniedBytes = 0
 	o.account()
 	o.mu.Unlock()
 	return refused

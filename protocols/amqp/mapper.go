@@ -79,7 +79,9 @@ func (Mapper) Record(exchange, key string, properties map[string]any, body []byt
 	if err := b.build(&wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &p, body, user); err != nil {
 		return nil, opt, toKernelError(err)
 	}
-	opt.Keys, opt.Fields, opt.ID = b.keys, b, kernel.NewDedupID(b.id)
+	opt.Keys = b.keys
+	opt.Fields = b
+	opt.ID = kernel.NewDedupID(b.id)
 	return &b.record, opt, nil
 }
 

@@ -131,12 +131,16 @@ func told(t *rapid.T, c *conn, truth, known map[uint64]outcome) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		how, tag, multiple := acked, uint64(0), false
+		how := acked
+		tag := uint64(0)
+		multiple := false
 		switch m := m.(type) {
 		case *wire.BasicAck:
 			tag, multiple = m.DeliveryTag, m.Multiple
 		case *wire.BasicNack:
-			how, tag, multiple = nacked, m.DeliveryTag, m.Multiple
+			how = nacked
+			tag = m.DeliveryTag
+			multiple = m.Multiple
 		}
 		first := tag
 		if multiple {

@@ -212,7 +212,8 @@ func (o *outbox) run(nc net.Conn, after func()) error {
 			begin := time.Now()
 			err := o.write(nc, b)
 			fast := len(b) < lowMemoryBuffer || time.Since(begin) < fastWriteTime
-			if spare = b; cap(spare) > keepBuffer {
+			spare = b
+			if cap(spare) > keepBuffer {
 				spare = nil
 			}
 			o.written()
@@ -284,7 +285,8 @@ func (o *outbox) write(nc net.Conn, b []byte) error {
 		if final || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
-		if b = b[n:]; n < stallBytes && o.total.Over() {
+		b = b[n:]
+		if n < stallBytes && o.total.Over() {
 			return errStalled
 		}
 	}

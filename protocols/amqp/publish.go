@@ -56,7 +56,9 @@ func (t *content) begin(payload []byte) error {
 	if t.method.Immediate {
 		return exceptionf(wire.NotImplemented, "immediate=true")
 	}
-	t.state, t.empty, t.rawHeader = contentHeader, 0, nil
+	t.state = contentHeader
+	t.empty = 0
+	t.rawHeader = nil
 	t.alias()
 	return nil
 }
@@ -85,7 +87,9 @@ func (t *content) headerFrame(payload []byte) error {
 	if limit := t.ch.c.srv.cfg.MaxMessage; size > uint64(limit) {
 		return t.abort(exceptionf(wire.PreconditionFailed, "message size %d is larger than configured max size %d", size, limit))
 	}
-	t.size, t.rawHeader, t.state = int(size), payload, contentBody
+	t.size = int(size)
+	t.rawHeader = payload
+	t.state = contentBody
 	t.alias()
 	if t.size == 0 {
 		return t.complete([]byte{})
@@ -102,7 +106,8 @@ func (t *content) bodyFrame(payload []byte) error {
 		return t.complete(payload)
 	}
 	if len(payload) == 0 {
-		if t.empty++; t.empty > maxEmptyFrames {
+		t.empty++
+		if t.empty > maxEmptyFrames {
 			return t.abort(exceptionf(wire.FrameErrorCode, "more than %d empty body frames", maxEmptyFrames))
 		}
 	}
@@ -171,7 +176,8 @@ func (t *content) drop() {
 	t.ch.c.partialBytes -= len(t.body)
 	t.ch.c.srv.in.Add(-t.reserved)
 	t.reserved = 0
-	if t.body = t.body[:0]; cap(t.body) > keepBody {
+	t.body = t.body[:0]
+	if cap(t.body) > keepBody {
 		t.body = nil
 	}
 	if cap(t.header) > keepBody {
@@ -252,7 +258,10 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 
 // publish publishes the record that was built last, adding its options to opt.
 func (b *builder) publish(pub publisher, m *wire.BasicPublish, opt kernel.PublishOptions, token uint64) (matched int, err error) {
-	opt.Mandatory, opt.Keys, opt.Fields, opt.ID = m.Mandatory, b.keys, b, kernel.NewDedupID(b.id)
+	opt.Mandatory = m.Mandatory
+	opt.Keys = b.keys
+	opt.Fields = b
+	opt.ID = kernel.NewDedupID(b.id)
 	if b.retain {
 		return pub.RetainAt(m.Exchange, m.RoutingKey, &b.record, opt, token)
 	}

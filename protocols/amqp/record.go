@@ -125,7 +125,10 @@ func (b *builder) number(n int64) []byte {
 
 // build converts a message to b.record.
 func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, user string) error {
-	b.text, b.keys, b.fields, b.id = b.text[:0], b.keys[:0], nil, nil
+	b.text = b.text[:0]
+	b.keys = b.keys[:0]
+	b.fields = nil
+	b.id = nil
 	b.retain, b.mayRetain = false, m.Exchange == kernel.ExchangeTopic
 	address, isReply := m.RoutingKey, false
 	if topic, ok := kernel.TopicOfReplyKey(address); ok && m.Exchange == kernel.ExchangeDefault {
@@ -395,7 +398,8 @@ func (b *builder) AppendFields(dst []kernel.Field) []kernel.Field {
 		case 'S', 'x':
 			f.Kind, f.Text = kernel.FieldText, alias(w.Value)
 		case 't':
-			if f.Kind = kernel.FieldBool; w.Value[0] != 0 {
+			f.Kind = kernel.FieldBool
+			if w.Value[0] != 0 {
 				f.Bits = 1
 			}
 		case 'f':

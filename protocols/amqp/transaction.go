@@ -340,7 +340,10 @@ func (k *consumer) releaseHeld(n int) (ended bool) {
 	o.mu.Lock()
 	k.held -= n
 	k.ch.settled += uint64(n)
-	credit, leave, pooled, ended := k.grant(), k.shouldLeave(), k.pooled, k.ended
+	credit := k.grant()
+	leave := k.shouldLeave()
+	pooled := k.pooled
+	ended = k.ended
 	o.mu.Unlock()
 	if pooled {
 		k.ch.pool.Put(n)

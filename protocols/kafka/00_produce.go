@@ -360,7 +360,10 @@ func (p *producer) freeSlot(token uint64) produceSlot {
 // failed records why a batch was not stored. Each partition's result is written once,
 // by one goroutine.
 func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code int16, err error) {
-	part.ErrorCode, part.ErrorMessage, part.LogStartOffset, part.LogAppendTime = code, message(err), -1, -1
+	part.ErrorCode = code
+	part.ErrorMessage = message(err)
+	part.LogStartOffset = -1
+	part.LogAppendTime = -1
 	if err != nil && kernel.CodeOf(err) == kernel.CodePressure {
 		call.backpressure.Store(true)
 	}

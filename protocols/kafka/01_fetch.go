@@ -146,7 +146,9 @@ func (f *fetch) readAll(ctx context.Context) error {
 		if part.Err != nil {
 			p.code = fetchCode(part.Err)
 		}
-		p.start, p.end, p.chunks = part.Start, part.End, part.Chunks
+		p.start = part.Start
+		p.end = part.End
+		p.chunks = part.Chunks
 	}
 	return nil
 }

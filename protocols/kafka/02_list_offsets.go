@@ -53,7 +53,8 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			if code != 0 {
 				continue
 			}
-			if rp.ErrorCode = c.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch); rp.ErrorCode != 0 {
+			rp.ErrorCode = c.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch)
+			if rp.ErrorCode != 0 {
 				continue
 			}
 			if named[topicPartition{qt.Topic, q.Partition}] > 1 {
@@ -80,16 +81,22 @@ type topicPartition struct {
 
 func noOffset(partition int32, code int16) kmsg.ListOffsetsResponseTopicPartition {
 	out := kmsg.NewListOffsetsResponseTopicPartition()
-	out.Partition, out.Offset, out.Timestamp, out.ErrorCode = partition, -1, -1, code
+	out.Partition = partition
+	out.Offset = -1
+	out.Timestamp = -1
+	out.ErrorCode = code
 	return out
 }
 
 // fillListedOffset copies a lookup result into the response.
 func fillListedOffset(rp *kmsg.ListOffsetsResponseTopicPartition, q *kmsg.ListOffsetsRequestTopicPartition, version int16, a *datagroup.LogAnswer) {
-	if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode != 0 || a.Offset < 0 {
+	rp.ErrorCode = topicCode(a.Err)
+	if rp.ErrorCode != 0 || a.Offset < 0 {
 		return
 	}
-	rp.Offset, rp.Timestamp, rp.LeaderEpoch = a.Offset, a.Timestamp, a.Epoch
+	rp.Offset = a.Offset
+	rp.Timestamp = a.Timestamp
+	rp.LeaderEpoch = a.Epoch
 	if version == 0 && q.MaxNumOffsets > 0 {
 		rp.OldStyleOffsets = []int64{a.Offset}
 	}

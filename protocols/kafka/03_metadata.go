@@ -31,7 +31,9 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 	view := c.clusterView()
 	for _, one := range view.brokers {
 		b := kmsg.NewMetadataResponseBroker()
-		b.NodeID, b.Host, b.Port = one.id, one.host, one.port
+		b.NodeID = one.id
+		b.Host = one.host
+		b.Port = one.port
 		resp.Brokers = append(resp.Brokers, b)
 	}
 	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, view.controller()
@@ -40,7 +42,9 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 	}
 	for _, found := range topics {
 		out := kmsg.NewMetadataResponseTopic()
-		out.Topic, out.TopicID, out.ErrorCode = found.name, found.id, metadataCode(found.code)
+		out.Topic = found.name
+		out.TopicID = found.id
+		out.ErrorCode = metadataCode(found.code)
 		if found.name == nil && req.Version < 12 {
 			out.Topic = new("") // not nullable yet
 		}
@@ -49,8 +53,13 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 			for i := range out.Partitions {
 				p, g := &out.Partitions[i], view.group(t.LocationOf(int32(i)))
 				p.Default()
-				p.Partition, p.ErrorCode, p.Leader, p.LeaderEpoch = int32(i), g.code, g.leader, g.epoch
-				p.Replicas, p.ISR, p.OfflineReplicas = g.replicas, g.isr, g.offline
+				p.Partition = int32(i)
+				p.ErrorCode = g.code
+				p.Leader = g.leader
+				p.LeaderEpoch = g.epoch
+				p.Replicas = g.replicas
+				p.ISR = g.isr
+				p.OfflineReplicas = g.offline
 			}
 		}
 		if req.IncludeTopicAuthorizedOperations && found.hasOperations() {

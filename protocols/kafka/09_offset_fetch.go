@@ -48,7 +48,9 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 		rt.Topic = gt.Topic
 		for _, gp := range gt.Partitions {
 			rp := kmsg.NewOffsetFetchResponseTopicPartition()
-			rp.Partition, rp.Offset, rp.LeaderEpoch = gp.Partition, gp.Offset, gp.LeaderEpoch
+			rp.Partition = gp.Partition
+			rp.Offset = gp.Offset
+			rp.LeaderEpoch = gp.LeaderEpoch
 			rp.Metadata, rp.ErrorCode = gp.Metadata, gp.ErrorCode
 			if req.Version < 2 && rp.ErrorCode == 0 {
 				rp.ErrorCode = g.ErrorCode // no group-level error field
@@ -79,7 +81,9 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 		t, code := c.topicByIDOrName(version >= 10, qt.TopicID, qt.Topic)
 		for _, index := range qt.Partitions {
 			rp := kmsg.NewOffsetFetchResponseGroupTopicPartition()
-			rp.Partition, rp.Offset, rp.Metadata = index, -1, new(string)
+			rp.Partition = index
+			rp.Offset = -1
+			rp.Metadata = new(string)
 			if version >= 10 || code == kerr.TopicAuthorizationFailed.Code {
 				rp.ErrorCode = code
 			}
@@ -107,7 +111,10 @@ func compareOffsets(o consumergroup.Offset, topic kernel.TopicID, index int32) i
 }
 
 func fillOffset(rp *kmsg.OffsetFetchResponseGroupTopicPartition, o *consumergroup.Offset) {
-	rp.Partition, rp.Offset, rp.LeaderEpoch, rp.Metadata = o.Partition, o.Offset, o.LeaderEpoch, &o.Metadata
+	rp.Partition = o.Partition
+	rp.Offset = o.Offset
+	rp.LeaderEpoch = o.LeaderEpoch
+	rp.Metadata = &o.Metadata
 }
 
 // allOffsets returns a group's committed offsets for all topics that still exist.

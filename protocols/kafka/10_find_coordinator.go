@@ -20,8 +20,11 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 	to, known := brokerByNode(c.brokers(), c.coordinatorNode())
 	find := func(key string) kmsg.FindCoordinatorResponseCoordinator {
 		one := kmsg.NewFindCoordinatorResponseCoordinator()
-		one.Key, one.NodeID, one.Port = key, -1, -1
-		if one.ErrorCode, one.ErrorMessage = checkCoordinatorType(req.CoordinatorType); one.ErrorCode == 0 {
+		one.Key = key
+		one.NodeID = -1
+		one.Port = -1
+		one.ErrorCode, one.ErrorMessage = checkCoordinatorType(req.CoordinatorType)
+		if one.ErrorCode == 0 {
 			one.ErrorCode = c.authorizeGroup(key)
 		}
 		switch {
@@ -29,14 +32,18 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 		case !known:
 			one.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		default:
-			one.NodeID, one.Host, one.Port = to.id, to.host, to.port
+			one.NodeID = to.id
+			one.Host = to.host
+			one.Port = to.port
 		}
 		return one
 	}
 	if req.Version < 4 {
 		one := find(req.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage = one.ErrorCode, one.ErrorMessage
-		resp.NodeID, resp.Host, resp.Port = one.NodeID, one.Host, one.Port
+		resp.NodeID = one.NodeID
+		resp.Host = one.Host
+		resp.Port = one.Port
 		return
 	}
 	for _, key := range req.CoordinatorKeys {

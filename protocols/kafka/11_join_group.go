@@ -42,7 +42,8 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 		q.Protocols = append(q.Protocols, coordinator.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
-	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.checkCoordinator(req.Group)
+	if resp.ErrorCode != 0 {
 		resp.Generation = -1
 		r.send(resp)
 		return
@@ -54,14 +55,19 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 }
 
 func fillJoined(resp *kmsg.JoinGroupResponse, j *coordinator.Joined) {
-	resp.ErrorCode, resp.Generation, resp.LeaderID, resp.MemberID = int16(j.Err), j.Generation, j.Leader, j.Member
+	resp.ErrorCode = int16(j.Err)
+	resp.Generation = j.Generation
+	resp.LeaderID = j.Leader
+	resp.MemberID = j.Member
 	resp.SkipAssignment = j.SkipAssignment
 	if j.Err == coordinator.OK || resp.Version < 7 {
 		resp.ProtocolType, resp.Protocol = &j.ProtocolType, &j.Protocol
 	}
 	for _, m := range j.Members {
 		rm := kmsg.NewJoinGroupResponseMember()
-		rm.MemberID, rm.InstanceID, rm.ProtocolMetadata = m.ID, optional(m.Instance), m.Metadata
+		rm.MemberID = m.ID
+		rm.InstanceID = optional(m.Instance)
+		rm.ProtocolMetadata = m.Metadata
 		resp.Members = append(resp.Members, rm)
 	}
 }

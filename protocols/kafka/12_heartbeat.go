@@ -9,7 +9,8 @@ import (
 // v3: static members (KIP-345)
 
 func (c *conn) handleHeartbeat(req *kmsg.HeartbeatRequest, resp *kmsg.HeartbeatResponse) {
-	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.checkCoordinator(req.Group)
+	if resp.ErrorCode != 0 {
 		return
 	}
 	resp.ErrorCode = int16(c.srv.groups.Heartbeat(c.groupKey(req.Group), req.MemberID, value(req.InstanceID), req.Generation))

@@ -10,7 +10,8 @@ import (
 // v5: reason, ignored (KIP-800)
 
 func (c *conn) handleLeaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
-	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.checkCoordinator(req.Group)
+	if resp.ErrorCode != 0 {
 		return
 	}
 	key := c.groupKey(req.Group)

@@ -25,7 +25,8 @@ func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
 		}
 	}
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
-	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.checkCoordinator(req.Group)
+	if resp.ErrorCode != 0 {
 		resp.MemberAssignment = []byte{}
 		r.send(resp)
 		return

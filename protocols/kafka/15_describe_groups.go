@@ -19,7 +19,8 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 	for _, name := range req.Groups {
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		out.Group = name
-		if out.ErrorCode = c.checkCoordinator(name); out.ErrorCode != 0 {
+		out.ErrorCode = c.checkCoordinator(name)
+		if out.ErrorCode != 0 {
 			resp.Groups = append(resp.Groups, out)
 			continue
 		}
@@ -37,7 +38,10 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 		}
 		for _, m := range d.Members {
 			rm := kmsg.NewDescribeGroupsResponseGroupMember()
-			rm.MemberID, rm.InstanceID, rm.ClientID, rm.ClientHost = m.ID, optional(m.Instance), m.ClientID, m.ClientHost
+			rm.MemberID = m.ID
+			rm.InstanceID = optional(m.Instance)
+			rm.ClientID = m.ClientID
+			rm.ClientHost = m.ClientHost
 			if stable {
 				rm.ProtocolMetadata, rm.MemberAssignment = m.Metadata, m.Assignment
 			}

@@ -56,7 +56,10 @@ func (c *conn) listClassicGroups(epoch uint64, req *kmsg.ListGroupsRequest, resp
 			continue
 		}
 		out := kmsg.NewListGroupsResponseGroup()
-		out.Group, out.ProtocolType, out.GroupState, out.GroupType = d.Group, d.ProtocolType, d.State.String(), groupType
+		out.Group = d.Group
+		out.ProtocolType = d.ProtocolType
+		out.GroupState = d.State.String()
+		out.GroupType = groupType
 		resp.Groups = append(resp.Groups, out)
 	}
 }

@@ -20,7 +20,9 @@ import (
 func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
 	for key, a := range apis {
 		k := kmsg.NewApiVersionsResponseApiKey()
-		k.ApiKey, k.MinVersion, k.MaxVersion = key, a.advertised, a.max
+		k.ApiKey = key
+		k.MinVersion = a.advertised
+		k.MaxVersion = a.max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
 	slices.SortFunc(resp.ApiKeys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })

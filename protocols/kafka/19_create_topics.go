@@ -37,10 +37,15 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 		if code != 0 {
 			out.ErrorMessage = optional(text)
 		} else {
-			out.TopicID, out.NumPartitions, out.ReplicationFactor = t.ID, t.Partitions, int16(len(c.clusterView().group(t.Location).replicas))
+			out.TopicID = t.ID
+			out.NumPartitions = t.Partitions
+			out.ReplicationFactor = int16(len(c.clusterView().group(t.Location).replicas))
 			for _, s := range topicSettings(c.srv, t) {
 				rc := kmsg.NewCreateTopicsResponseTopicConfig()
-				rc.Name, rc.Value, rc.Source, rc.ReadOnly = s.name, &s.value, int8(s.source), s.fixed
+				rc.Name = s.name
+				rc.Value = &s.value
+				rc.Source = int8(s.source)
+				rc.ReadOnly = s.fixed
 				out.Configs = append(out.Configs, rc)
 			}
 		}
@@ -68,7 +73,8 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		return nil, code, "no leader is available"
 	}
 	spec := topology.TopicSpec{Name: name, Retention: kernel.RetainWeek}
-	if spec.Partitions, code, text = c.partitionCount(q); code != 0 {
+	spec.Partitions, code, text = c.partitionCount(q)
+	if code != 0 {
 		return nil, code, text
 	}
 	changes := make([]kernel.ConfigChange, len(q.Configs))

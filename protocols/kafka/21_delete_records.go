@@ -23,13 +23,16 @@ func (c *conn) handleDeleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.De
 		t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, qt.Topic)
 		for _, qp := range qt.Partitions {
 			rp := kmsg.NewDeleteRecordsResponseTopicPartition()
-			rp.Partition, rp.LowWatermark, rp.ErrorCode = qp.Partition, -1, code
+			rp.Partition = qp.Partition
+			rp.LowWatermark = -1
+			rp.ErrorCode = code
 			if code == 0 && qp.Offset < -1 {
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
 			if rp.ErrorCode == 0 {
 				start, err := c.client.DeleteRecords(c.ctx, t.ID, qp.Partition, qp.Offset)
-				if rp.ErrorCode = topicCode(err); err == nil {
+				rp.ErrorCode = topicCode(err)
+				if err == nil {
 					rp.LowWatermark = start
 				}
 			}

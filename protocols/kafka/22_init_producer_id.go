@@ -28,7 +28,8 @@ func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.
 		resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch+1
 		return
 	}
-	if resp.ErrorCode = groupCode(c.awaitLease()); resp.ErrorCode != 0 {
+	resp.ErrorCode = groupCode(c.awaitLease())
+	if resp.ErrorCode != 0 {
 		return
 	}
 	id, err := c.client.NewProducerID(c.ctx)

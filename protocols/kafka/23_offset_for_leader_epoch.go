@@ -34,7 +34,8 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 				continue
 			}
 			queries.add(t, q.Partition, datagroup.LogEnd, 0, func(a *datagroup.LogAnswer) {
-				if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= a.Epoch {
+				rp.ErrorCode = topicCode(a.Err)
+				if rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= a.Epoch {
 					rp.EndOffset, rp.LeaderEpoch = a.Offset, q.LeaderEpoch
 				}
 			})

@@ -60,14 +60,19 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 
 func (s *setting) describe(synonyms bool) kmsg.DescribeConfigsResponseResourceConfig {
 	out := kmsg.NewDescribeConfigsResponseResourceConfig()
-	out.Name, out.Value, out.Source, out.ConfigType = s.name, &s.value, s.source, s.kind
+	out.Name = s.name
+	out.Value = &s.value
+	out.Source = s.source
+	out.ConfigType = s.kind
 	out.ReadOnly, out.IsDefault = s.fixed, s.source == kmsg.ConfigSourceDefaultConfig
 	if !synonyms {
 		return out
 	}
 	add := func(s *setting) {
 		syn := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
-		syn.Name, syn.Value, syn.Source = s.name, &s.value, s.source
+		syn.Name = s.name
+		syn.Value = &s.value
+		syn.Source = s.source
 		out.ConfigSynonyms = append(out.ConfigSynonyms, syn)
 	}
 	if !out.IsDefault || s.inherited == nil {

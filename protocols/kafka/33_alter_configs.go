@@ -30,7 +30,10 @@ func (c *conn) handleAlterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.Alte
 		}
 		code, text := c.alterConfigs(configResource{q.ResourceType, q.ResourceName}, &a, named)
 		out := kmsg.NewAlterConfigsResponseResource()
-		out.ResourceType, out.ResourceName, out.ErrorCode, out.ErrorMessage = q.ResourceType, q.ResourceName, code, optional(text)
+		out.ResourceType = q.ResourceType
+		out.ResourceName = q.ResourceName
+		out.ErrorCode = code
+		out.ErrorMessage = optional(text)
 		resp.Resources = append(resp.Resources, out)
 	}
 }

@@ -115,7 +115,8 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	defer cancel()
 	defer context.AfterFunc(c.drain, cancel)()
 	id, done := kernel.Identity{}, true
-	switch err = c.awaitReady(ctx); {
+	err = c.awaitReady(ctx)
+	switch {
 	case err != nil:
 	case c.auth.mechanism == mechanismPlain:
 		id, err = c.plain(ctx, msg)

@@ -18,7 +18,8 @@ import (
 
 func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
 	epoch, code := c.coordinateGroup(req.Group)
-	if resp.ErrorCode = code; code != 0 {
+	resp.ErrorCode = code
+	if code != 0 {
 		return
 	}
 	d, code := c.describeGroup(req.Group)
@@ -56,7 +57,8 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 	if len(list) == 0 {
 		return
 	}
-	if resp.ErrorCode = commitCode(c.client.DeletePartitionOffsets(epoch, req.Group, list)); resp.ErrorCode != 0 {
+	resp.ErrorCode = commitCode(c.client.DeletePartitionOffsets(epoch, req.Group, list))
+	if resp.ErrorCode != 0 {
 		resp.Topics = nil
 	}
 }

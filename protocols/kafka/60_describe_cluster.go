@@ -23,7 +23,10 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 			continue
 		}
 		b := kmsg.NewDescribeClusterResponseBroker()
-		b.NodeID, b.Host, b.Port, b.IsFenced = one.id, one.host, one.port, one.down
+		b.NodeID = one.id
+		b.Host = one.host
+		b.Port = one.port
+		b.IsFenced = one.down
 		resp.Brokers = append(resp.Brokers, b)
 	}
 	if req.IncludeClusterAuthorizedOperations {

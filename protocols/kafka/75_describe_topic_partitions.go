@@ -31,7 +31,9 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 			return
 		}
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		out.Topic, out.TopicID, out.ErrorCode = found.name, found.id, metadataCode(found.code)
+		out.Topic = found.name
+		out.TopicID = found.id
+		out.ErrorCode = metadataCode(found.code)
 		if found.hasOperations() {
 			out.AuthorizedOperations = c.topicOperations(*found.name)
 		}
@@ -45,8 +47,13 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 		}
 		for ; index < found.topic.Partitions && left > 0; index, left = index+1, left-1 {
 			p, g := kmsg.NewDescribeTopicPartitionsResponseTopicPartition(), view.group(found.topic.LocationOf(index))
-			p.Partition, p.ErrorCode, p.LeaderID, p.LeaderEpoch = index, g.code, g.leader, g.epoch
-			p.Replicas, p.ISR, p.OfflineReplicas = g.replicas, g.isr, g.offline
+			p.Partition = index
+			p.ErrorCode = g.code
+			p.LeaderID = g.leader
+			p.LeaderEpoch = g.epoch
+			p.Replicas = g.replicas
+			p.ISR = g.isr
+			p.OfflineReplicas = g.offline
 			p.EligibleLeaderReplicas, p.LastKnownELR = []int32{}, []int32{} // Java fails on null
 			out.Partitions = append(out.Partitions, p)
 		}

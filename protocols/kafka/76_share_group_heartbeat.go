@@ -29,7 +29,8 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, &problem
 		return
 	}
-	if resp.ErrorCode = c.checkShareCoordinator(req.GroupID); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.checkShareCoordinator(req.GroupID)
+	if resp.ErrorCode != 0 {
 		return
 	}
 	key, now := c.groupKey(req.GroupID), time.Now()
@@ -44,7 +45,8 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 	var old shareMember
 	if req.MemberEpoch > 0 {
 		var refused *kerr.Error
-		if old, refused = c.srv.shareMembers.member(key, req.MemberID, req.MemberEpoch, now); refused != nil {
+		old, refused = c.srv.shareMembers.member(key, req.MemberID, req.MemberEpoch, now)
+		if refused != nil {
 			resp.ErrorCode = refused.Code
 			return
 		}
@@ -55,7 +57,9 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		return
 	}
 	config, m := groupConfig(stored), old
-	m.id, m.clientID, m.expires = req.MemberID, c.clientID, now.Add(config.duration(configSessionTimeout))
+	m.id = req.MemberID
+	m.clientID = c.clientID
+	m.expires = now.Add(config.duration(configSessionTimeout))
 	m.host = c.host
 	if req.RackID != nil {
 		m.rack = req.RackID

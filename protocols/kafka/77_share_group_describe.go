@@ -23,7 +23,8 @@ func (c *conn) handleShareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, res
 		described[name] = true
 		out := kmsg.NewShareGroupDescribeResponseGroup()
 		out.GroupID = name
-		if out.ErrorCode = c.describeShareGroup(&out); out.ErrorCode == 0 && req.IncludeAuthorizedOperations {
+		out.ErrorCode = c.describeShareGroup(&out)
+		if out.ErrorCode == 0 && req.IncludeAuthorizedOperations {
 			out.AuthorizedOperations = groupOperations
 		}
 		resp.Groups = append(resp.Groups, out)
@@ -50,8 +51,12 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 			return kerr.TopicAuthorizationFailed.Code
 		}
 		member := kmsg.NewShareGroupDescribeResponseGroupMember()
-		member.MemberID, member.RackID, member.MemberEpoch = m.id, m.rack, m.epoch
-		member.ClientID, member.ClientHost, member.SubscribedTopicNames = m.clientID, m.host, m.topics
+		member.MemberID = m.id
+		member.RackID = m.rack
+		member.MemberEpoch = m.epoch
+		member.ClientID = m.clientID
+		member.ClientHost = m.host
+		member.SubscribedTopicNames = m.topics
 		for _, a := range m.assignment {
 			member.Assignment.TopicPartitions = append(member.Assignment.TopicPartitions,
 				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{TopicID: a.id, Topic: a.name, Partitions: a.indexes()})
@@ -59,6 +64,8 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 		out.Members = append(out.Members, member)
 	}
 	out.GroupState = shareGroupState(c.shareGroupInUse(out.GroupID, topics))
-	out.GroupEpoch, out.AssignmentEpoch, out.Assignor = epoch, epoch, "simple"
+	out.GroupEpoch = epoch
+	out.AssignmentEpoch = epoch
+	out.Assignor = "simple"
 	return 0
 }

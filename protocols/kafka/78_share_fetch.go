@@ -103,7 +103,8 @@ func (f *shareFetch) parse() (acks []partitionAcks, _ shareError) {
 		return nil, newShareError(kerr.InvalidRequest, "a request with IsRenewAck cannot fetch records")
 	}
 	for _, t := range req.Topics {
-		if partitions += len(t.Partitions); partitions > maxSharePartitions {
+		partitions += len(t.Partitions)
+		if partitions > maxSharePartitions {
 			return nil, tooManySharePartitions()
 		}
 		for _, p := range t.Partitions {
@@ -162,7 +163,9 @@ func (f *shareFetch) partition(topic kernel.TopicID, index int32) *kmsg.ShareFet
 
 func (f *shareFetch) fail(topic kernel.TopicID, index int32, e shareError) {
 	p := f.partition(topic, index)
-	p.ErrorCode, p.ErrorMessage, f.failed = e.code, e.text, true
+	p.ErrorCode = e.code
+	p.ErrorMessage = e.text
+	f.failed = true
 }
 
 // prepare lists the topics to fetch from and reports the partitions that cannot be read.
@@ -213,7 +216,8 @@ func (f *shareFetch) acquire(ctx context.Context) {
 		round := slices.Concat(f.topics[s.turn:], f.topics[:s.turn])[:n]
 		timeout := wait
 		if n < len(f.topics) {
-			if timeout = shareRotation; tried < len(f.topics) {
+			timeout = shareRotation
+			if tried < len(f.topics) {
 				timeout = 0 // look at all topics before waiting on any
 			}
 		}

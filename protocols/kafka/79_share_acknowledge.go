@@ -58,7 +58,9 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 			resp.Topics = append(resp.Topics, kmsg.ShareAcknowledgeResponseTopic{TopicID: a.topic})
 		}
 		p := kmsg.NewShareAcknowledgeResponseTopicPartition()
-		p.Partition, p.ErrorCode, p.ErrorMessage = a.partition, a.err.code, a.err.text
+		p.Partition = a.partition
+		p.ErrorCode = a.err.code
+		p.ErrorMessage = a.err.text
 		p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = -1, -1
 		t := &resp.Topics[len(resp.Topics)-1]
 		t.Partitions = append(t.Partitions, p)

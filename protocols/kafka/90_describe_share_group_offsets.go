@@ -22,7 +22,8 @@ func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffse
 		}
 		out := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 		out.GroupID = q.GroupID
-		if out.ErrorCode = c.checkShareCoordinator(q.GroupID); out.ErrorCode == 0 {
+		out.ErrorCode = c.checkShareCoordinator(q.GroupID)
+		if out.ErrorCode == 0 {
 			if q.Topics == nil {
 				describedAll[q.GroupID] = true
 				for _, g := range c.shareTopics(q.GroupID) {
@@ -49,12 +50,16 @@ func (c *conn) describeShareOffsets(group, topic string, partitions []int32) kms
 	}
 	for _, index := range partitions {
 		p := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopicPartition()
-		p.Partition, p.StartOffset, p.Lag = index, -1, -1
+		p.Partition = index
+		p.StartOffset = -1
+		p.Lag = -1
 		if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 			p.ErrorCode, p.ErrorMessage = shareAdminCode(err), message(err)
 		}
 		if index >= 0 && int(index) < len(progress) {
-			p.StartOffset, p.Lag, p.LeaderEpoch = progress[index].Floor, progress[index].Unsettled, c.srv.leaderEpoch(t, index)
+			p.StartOffset = progress[index].Floor
+			p.Lag = progress[index].Unsettled
+			p.LeaderEpoch = c.srv.leaderEpoch(t, index)
 		}
 		out.Partitions = append(out.Partitions, p)
 	}

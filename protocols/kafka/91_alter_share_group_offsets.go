@@ -15,7 +15,8 @@ func (c *conn) handleAlterShareGroupOffsets(req *kmsg.AlterShareGroupOffsetsRequ
 	if code == 0 && c.shareGroupInUse(req.GroupID, c.shareTopics(req.GroupID)) {
 		code = kerr.NonEmptyGroup.Code
 	}
-	if resp.ErrorCode = code; code != 0 {
+	resp.ErrorCode = code
+	if code != 0 {
 		return
 	}
 	config, err := c.client.GroupConfig(req.GroupID)

@@ -11,7 +11,8 @@ import (
 // protocol. A queue or an MQTT subscription gets POLICY_VIOLATION.
 
 func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, resp *kmsg.DeleteShareGroupOffsetsResponse) {
-	if resp.ErrorCode = c.checkShareCoordinator(req.GroupID); resp.ErrorCode != 0 {
+	resp.ErrorCode = c.checkShareCoordinator(req.GroupID)
+	if resp.ErrorCode != 0 {
 		return
 	}
 	switch topics := c.shareTopics(req.GroupID); {

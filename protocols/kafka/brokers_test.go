@@ -58,7 +58,9 @@ func TestClusterReplicationFactor(t *testing.T) {
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Version = 5
 		topic := kmsg.NewCreateTopicsRequestTopic()
-		topic.Topic, topic.NumPartitions, topic.ReplicationFactor = fmt.Sprint("t", factor+1), 1, factor
+		topic.Topic = fmt.Sprint("t", factor+1)
+		topic.NumPartitions = 1
+		topic.ReplicationFactor = factor
 		req.Topics = append(req.Topics, topic)
 		got := ask[*kmsg.CreateTopicsResponse](p, req).Topics[0]
 		if (got.ErrorCode == 0) != ok {

@@ -240,12 +240,19 @@ func TestUnsupportedCoordinatorTypes(t *testing.T) {
 		for v := int16(1); v <= 6; v++ {
 			p := dial(t, addr)
 			req := kmsg.NewFindCoordinatorRequest()
-			req.Version, req.CoordinatorType, req.CoordinatorKey, req.CoordinatorKeys = v, kind, "k", []string{"k"}
+			req.Version = v
+			req.CoordinatorType = kind
+			req.CoordinatorKey = "k"
+			req.CoordinatorKeys = []string{"k"}
 			resp := ask[*kmsg.FindCoordinatorResponse](p, &req)
-			code, text, node := resp.ErrorCode, resp.ErrorMessage, resp.NodeID
+			code := resp.ErrorCode
+			text := resp.ErrorMessage
+			node := resp.NodeID
 			if v >= 4 {
 				one := resp.Coordinators[0]
-				code, text, node = one.ErrorCode, one.ErrorMessage, one.NodeID
+				code = one.ErrorCode
+				text = one.ErrorMessage
+				node = one.NodeID
 			}
 			if code != want.code.Code || text == nil || !strings.Contains(*text, want.text) || node != -1 {
 				t.Errorf("type %d, version %d: code %d, text %v, node %d", kind, v, code, text, node)

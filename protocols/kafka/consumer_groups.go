@@ -27,10 +27,12 @@ func (c *conn) coordinate() (epoch uint64, code int16) {
 // coordinateGroup is coordinate for a request about one classic group. It also checks that the
 // user may read the group, and loads its stored metadata.
 func (c *conn) coordinateGroup(name string) (epoch uint64, code int16) {
-	if code = c.authorizeGroup(name); code != 0 {
+	code = c.authorizeGroup(name)
+	if code != 0 {
 		return 0, code
 	}
-	if epoch, code = c.coordinate(); code != 0 {
+	epoch, code = c.coordinate()
+	if code != 0 {
 		return 0, code
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)

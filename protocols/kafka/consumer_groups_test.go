@@ -28,7 +28,9 @@ func ledBy(node string) func(*Config) {
 
 func joinRequest(name string) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version, req.Group, req.ProtocolType = 3, name, "consumer"
+	req.Version = 3
+	req.Group = name
+	req.ProtocolType = "consumer"
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 10_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	return req
@@ -140,7 +142,10 @@ func stableGroup(t *testing.T, p *peer, name string) *kmsg.JoinGroupResponse {
 	t.Helper()
 	joined := ask[*kmsg.JoinGroupResponse](p, joinRequest(name))
 	sync := kmsg.NewPtrSyncGroupRequest()
-	sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, name, joined.MemberID, joined.Generation
+	sync.Version = 3
+	sync.Group = name
+	sync.MemberID = joined.MemberID
+	sync.Generation = joined.Generation
 	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("work")}}
 	if got := ask[*kmsg.SyncGroupResponse](p, sync); joined.ErrorCode != 0 || got.ErrorCode != 0 || string(got.MemberAssignment) != "work" {
 		t.Fatalf("join %d, sync %+v", joined.ErrorCode, got)
@@ -150,13 +155,17 @@ func stableGroup(t *testing.T, p *peer, name string) *kmsg.JoinGroupResponse {
 
 func heartbeat(p *peer, name string, as *kmsg.JoinGroupResponse) int16 {
 	beat := kmsg.NewPtrHeartbeatRequest()
-	beat.Group, beat.MemberID, beat.Generation = name, as.MemberID, as.Generation
+	beat.Group = name
+	beat.MemberID = as.MemberID
+	beat.Generation = as.Generation
 	return ask[*kmsg.HeartbeatResponse](p, beat).ErrorCode
 }
 
 func commitOffset(p *peer, name, topic string) int16 {
 	commit := kmsg.NewPtrOffsetCommitRequest()
-	commit.Version, commit.Group, commit.Generation = 7, name, -1
+	commit.Version = 7
+	commit.Group = name
+	commit.Generation = -1
 	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}}}
 	return ask[*kmsg.OffsetCommitResponse](p, commit).Topics[0].Partitions[0].ErrorCode
 }

@@ -306,7 +306,9 @@ func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enough bool) {
 	l, err := c.log(p.Topic, p.Index)
 	if err != nil {
-		p.Start, p.End, p.Err = -1, -1, err
+		p.Start = -1
+		p.End = -1
+		p.Err = err
 		return true
 	}
 	p.Start, p.End = l.Bounds()
@@ -327,7 +329,9 @@ func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enoug
 	for run := r.Data[at:]; len(run) > 0; {
 		batch, rest, _ := kernel.SplitBatch(run)
 		batch.SetLeaderEpoch(c.epoch)
-		p.Offset, p.Records, run = batch.LastOffset()+1, p.Records+batch.Count(), rest
+		p.Offset = batch.LastOffset() + 1
+		p.Records = p.Records + batch.Count()
+		run = rest
 	}
 	p.Chunks, p.Bytes = append(p.Chunks, [2]int{at, len(r.Data)}), p.Bytes+len(r.Data)-at
 	return p.Offset < p.End

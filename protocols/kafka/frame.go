@@ -131,7 +131,9 @@ type header struct {
 // header's tagged fields; see skipTags.
 func parseHeader(frame []byte) (h header, rest []byte, err error) {
 	b := kbin.Reader{Src: frame}
-	h.key, h.version, h.correlation = b.Int16(), b.Int16(), b.Int32()
+	h.key = b.Int16()
+	h.version = b.Int16()
+	h.correlation = b.Int32()
 	if id := b.NullableString(); id != nil {
 		h.clientID = *id
 	}

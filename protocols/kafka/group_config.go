@@ -159,7 +159,9 @@ func (c *conn) groupSettings(group string) (settings []setting, code int16, text
 		s := setting{name: def.name, value: def.fallback, kind: def.kind, source: kmsg.ConfigSourceDefaultConfig}
 		if value, ok := config[def.name]; ok {
 			fallback := s
-			s.value, s.source, s.inherited = value, kmsg.ConfigSourceGroupConfig, &fallback
+			s.value = value
+			s.source = kmsg.ConfigSourceGroupConfig
+			s.inherited = &fallback
 		}
 		settings = append(settings, s)
 	}

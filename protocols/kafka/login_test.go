@@ -147,7 +147,9 @@ func (h leaderless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel
 // closed without a response.
 func TestLoginWaitsForLeader(t *testing.T) {
 	handshake, login := kmsg.NewPtrSASLHandshakeRequest(), kmsg.NewPtrSASLAuthenticateRequest()
-	handshake.Version, handshake.Mechanism, login.Version = 1, "SCRAM-SHA-256", 2
+	handshake.Version = 1
+	handshake.Mechanism = "SCRAM-SHA-256"
+	login.Version = 2
 	for name, last := range map[string]kmsg.Request{"SASL": login, "no SASL": kmsg.NewPtrMetadataRequest()} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

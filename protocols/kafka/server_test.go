@@ -140,7 +140,9 @@ func (p *peer) createTopic(name string, partitions int32) [16]byte {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version = 7
 	qt := kmsg.NewCreateTopicsRequestTopic()
-	qt.Topic, qt.NumPartitions, qt.ReplicationFactor = name, partitions, 1
+	qt.Topic = name
+	qt.NumPartitions = partitions
+	qt.ReplicationFactor = 1
 	req.Topics = append(req.Topics, qt)
 	resp := ask[*kmsg.CreateTopicsResponse](p, req)
 	if resp.Topics[0].ErrorCode != 0 {
@@ -178,7 +180,10 @@ func (p *peer) produce(topic string, batch []byte) kmsg.ProduceResponseTopicPart
 
 func fetchRequest(version int16, topic string, id [16]byte, offset int64, wait time.Duration) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.Version, req.MinBytes, req.MaxBytes, req.MaxWaitMillis = version, 1, 1<<20, int32(wait.Milliseconds())
+	req.Version = version
+	req.MinBytes = 1
+	req.MaxBytes = 1 << 20
+	req.MaxWaitMillis = int32(wait.Milliseconds())
 	qt := kmsg.NewFetchRequestTopic()
 	qt.Topic, qt.TopicID = topic, id
 	qp := kmsg.NewFetchRequestTopicPartition()

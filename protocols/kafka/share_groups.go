@@ -88,7 +88,10 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 	for _, name := range slices.Sorted(maps.Keys(inUse)) {
 		if state := shareGroupState(inUse[name]); matchesFilter(req.StatesFilter, state) {
 			out := kmsg.NewListGroupsResponseGroup()
-			out.Group, out.ProtocolType, out.GroupState, out.GroupType = name, shareGroupType, state, shareGroupType
+			out.Group = name
+			out.ProtocolType = shareGroupType
+			out.GroupState = state
+			out.GroupType = shareGroupType
 			resp.Groups = append(resp.Groups, out)
 		}
 	}

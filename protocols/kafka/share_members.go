@@ -97,7 +97,8 @@ func (s *shareMembers) remove(key coordinator.Key, id string) {
 	m := g.members[id]
 	s.bytes -= m.size()
 	g.epoch++
-	if delete(g.members, id); len(g.members) == 0 {
+	delete(g.members, id)
+	if len(g.members) == 0 {
 		delete(s.groups, key)
 	}
 }

@@ -201,7 +201,9 @@ func TestCreateTopics(t *testing.T) {
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Version = 7
 		qt := kmsg.NewCreateTopicsRequestTopic()
-		qt.Topic, qt.NumPartitions, qt.ReplicationFactor = c.name, c.partitions, c.factor
+		qt.Topic = c.name
+		qt.NumPartitions = c.partitions
+		qt.ReplicationFactor = c.factor
 		if c.config != "" {
 			qc := kmsg.NewCreateTopicsRequestTopicConfig()
 			qc.Name, qc.Value = c.config, &c.with

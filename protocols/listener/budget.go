@@ -105,7 +105,8 @@ func (a *Addresses) limitError() error {
 func (a *Addresses) release(addr netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.open[addr]--; a.open[addr] <= 0 {
+	a.open[addr]--
+	if a.open[addr] <= 0 {
 		delete(a.open, addr)
 	}
 }

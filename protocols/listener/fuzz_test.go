@@ -47,7 +47,8 @@ func FuzzWebSocket(f *testing.F) {
 		read, buf := 0, make([]byte, 512)
 		for {
 			n, err := stream.Read(buf)
-			if read += n; err != nil {
+			read += n
+			if err != nil {
 				break
 			}
 			if n == 0 {

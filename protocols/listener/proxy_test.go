@@ -192,7 +192,8 @@ func FuzzProxy(f *testing.F) {
 			if _, _, err = proxyV1(r, head); err == nil && !bytes.HasSuffix(in[:len(in)-r.Len()], []byte("\r\n")) {
 				t.Fatal("read more than the maximum header line")
 			}
-			if taken = len(in) - r.Len(); taken > maxProxyV1 {
+			taken = len(in) - r.Len()
+			if taken > maxProxyV1 {
 				t.Fatalf("%d bytes taken", taken)
 			}
 		case 2:
@@ -200,7 +201,8 @@ func FuzzProxy(f *testing.F) {
 			if err == nil && from.IsValid() != to.IsValid() {
 				t.Fatalf("%v %v", from, to)
 			}
-			if taken = len(in) - r.Len(); taken > proxyV2Head+maxProxyBody {
+			taken = len(in) - r.Len()
+			if taken > proxyV2Head+maxProxyBody {
 				t.Fatalf("%d bytes taken", taken)
 			}
 		}

@@ -200,7 +200,8 @@ func TestTLSWriteResumesAfterTimeout(t *testing.T) {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatal(err)
 		}
-		if stalls++; stalls == 2 { // the client reads from now on
+		stalls++
+		if stalls == 2 { // the client reads from now on
 			go func() {
 				b := make([]byte, len(want))
 				_, _ = io.ReadFull(client, b)

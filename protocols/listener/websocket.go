@@ -337,7 +337,8 @@ func (c *wsConn) awaitInput() error {
 			_, err = c.peek(headSize(b[1]))
 			return err
 		}
-		if b, err = c.peek(smallHead + size); len(b) < smallHead+size {
+		b, err = c.peek(smallHead + size)
+		if len(b) < smallHead+size {
 			return err
 		}
 		if c.readErr = c.control(b[0]&frameKind, b[2:smallHead], b[smallHead:]); c.readErr != nil {

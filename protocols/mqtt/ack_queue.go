@@ -79,7 +79,9 @@ func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
 		} else {
 			e.code, e.done = r.code, ok
 		}
-		e.pt, e.resent, e.duplicate = wire.Pubrec, m.Dup, e.done || e.first != noToken
+		e.pt = wire.Pubrec
+		e.resent = m.Dup
+		e.duplicate = e.done || e.first != noToken
 	}
 	n := int(a.next - a.head)
 	if n >= a.limit || a.strict && !e.duplicate && n-a.duplicates+len(a.received) >= a.limit {
@@ -93,7 +95,8 @@ func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
 	*a.at(token) = e
 	switch {
 	case e.duplicate:
-		if a.duplicates++; e.first != noToken {
+		a.duplicates++
+		if e.first != noToken {
 			a.at(e.first).hasDuplicate = true
 		}
 	case m.QoS == 2:
@@ -126,7 +129,8 @@ func (a *ackQueue) complete(token uint64, err error, lost bool) {
 		return
 	}
 	if e := a.at(token); !e.done {
-		if e.done = true; err != nil {
+		e.done = true
+		if err != nil {
 			e.code, e.outcomeUnknown = publishReason(err), lost || e.resent && failedBeforeDedup(err)
 		}
 	}
@@ -175,7 +179,8 @@ func (a *ackQueue) drop() {
 // duplicates. The caller holds mu.
 func (a *ackQueue) recordPubrec(e *ack) {
 	if a.pending[e.id] == a.head {
-		if delete(a.pending, e.id); e.code < wire.UnspecifiedError {
+		delete(a.pending, e.id)
+		if e.code < wire.UnspecifiedError {
 			a.received[e.id] = receipt{code: e.code}
 		}
 	}

@@ -20,7 +20,8 @@ func (s *sender) alias(fr *wire.Frame) {
 	if len(s.aliases) >= s.maxAliases || len(fr.Topic) <= aliasProperty || len(fr.Topic) > maxAliasedTopic {
 		return
 	}
-	if fr.Alias = uint16(len(s.aliases) + 1); s.tooLarge(fr.Size()) {
+	fr.Alias = uint16(len(s.aliases) + 1)
+	if s.tooLarge(fr.Size()) {
 		fr.Alias = 0
 		return
 	}

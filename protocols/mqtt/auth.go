@@ -81,7 +81,9 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 			return err
 		}
 		if done {
-			c.identity, e.proof, e.scram = e.scram.Identity(), answer, nil
+			c.identity = e.scram.Identity()
+			e.proof = answer
+			e.scram = nil
 			break
 		}
 		first = false
@@ -180,7 +182,8 @@ func (c *conn) auth(body []byte) error {
 		return nil
 	}
 	id := e.scram.Identity()
-	if e.scram = nil; id != c.identity {
+	e.scram = nil
+	if id != c.identity {
 		return newError(wire.NotAuthorized, "re-authentication as a different user is not allowed")
 	}
 	c.out.packet((&wire.AuthExchange{Code: wire.Success, Method: e.method, Data: answer}).Append(nil))

@@ -34,7 +34,8 @@ type doneAtOnce struct {
 
 func (d *doneAtOnce) Publish(_ uint16, _ string, _ *kernel.Record, _ publish.Options, token uint64) (int, error) {
 	d.t[d.n] = token
-	if d.n++; d.n == len(d.t) {
+	d.n++
+	if d.n == len(d.t) {
 		for _, t := range d.t {
 			d.c.Completed(t, kernel.Result{})
 		}
@@ -97,7 +98,8 @@ func BenchmarkDeliver(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				batch[next%64] = kernel.Delivery{Record: view, Offset: next}
-				if next++; next%64 != 0 {
+				next++
+				if next%64 != 0 {
 					continue
 				}
 				f.Deliver(batch)

@@ -32,7 +32,8 @@ func TestExpiryUsesProcessClock(t *testing.T) {
 		if msg.ID != id || msg.Dup != dup {
 			t.Fatalf("%+v, want id %d, dup %v", msg, id, dup)
 		}
-		if msg.Properties.Next(); msg.Properties.ID != wire.PropMessageExpiry || msg.Properties.Num < 500 || msg.Properties.Num > 600 {
+		msg.Properties.Next()
+		if msg.Properties.ID != wire.PropMessageExpiry || msg.Properties.Num < 500 || msg.Properties.Num > 600 {
 			t.Errorf("message %d has %d s left", id, msg.Properties.Num)
 		}
 	}

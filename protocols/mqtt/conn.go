@@ -268,7 +268,8 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	s.mu.Lock()
 	if code != wire.Success && s.version == wire.V5 && s.connackSent {
 		n := len(s.buf)
-		if s.buf = wire.AppendDisconnect(s.buf, wire.V5, code, text); s.tooLarge(len(s.buf) - n) {
+		s.buf = wire.AppendDisconnect(s.buf, wire.V5, code, text)
+		if s.tooLarge(len(s.buf) - n) {
 			s.buf = wire.AppendDisconnect(s.buf[:n], wire.V5, code, "")
 		}
 	}

@@ -35,7 +35,9 @@ func (c *conn) handshake() error {
 		return err
 	}
 	req, err := wire.ParseConnect(body, c.server.limits.UserProperties)
-	c.version, c.legacy, c.bridge = req.Version, req.Legacy, req.Bridge
+	c.version = req.Version
+	c.legacy = req.Legacy
+	c.bridge = req.Bridge
 	c.out.version = req.Version // no lock needed: the writer has no output yet
 	if err != nil {
 		return c.refuseConnect(err)

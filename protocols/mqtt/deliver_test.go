@@ -90,7 +90,9 @@ func testDeliverAndSettle(t *testing.T) {
 func TestDeliverWithoutAck(t *testing.T) {
 	r := newRig(t, Limits{})
 	req := v5("a")
-	req.SessionExpiry, req.ReceiveMaximum, req.MaximumPacketSize = 1000, 5, 100
+	req.SessionExpiry = 1000
+	req.ReceiveMaximum = 5
+	req.MaximumPacketSize = 100
 	p, _ := r.connect(req)
 	p.subscribe(wire.Filter{Name: "t", QoS: 1})
 	m := r.consumer("a", "t")
@@ -107,7 +109,8 @@ func TestDeliverWithoutAck(t *testing.T) {
 	if string(msg.Payload) != "last" || msg.QoS != 1 {
 		t.Errorf("unexpected message %+v", msg)
 	}
-	if msg.Properties.Next(); msg.Properties.ID != wire.PropMessageExpiry || msg.Properties.Num < 9 || msg.Properties.Num > 10 {
+	msg.Properties.Next()
+	if msg.Properties.ID != wire.PropMessageExpiry || msg.Properties.Num < 9 || msg.Properties.Num > 10 {
 		t.Errorf("expiry %d", msg.Properties.Num)
 	}
 	m.wait(t, "three are settled", func() bool { return slices.Equal(m.settled, []settlement{{first: 0, last: 2}}) })
@@ -136,7 +139,8 @@ func TestWindowIsShared(t *testing.T) {
 	for seen < 40 {
 		msg := p.wantMessage()
 		seen++
-		if open = append(open, msg); len(open) == 3 || seen > 37 {
+		open = append(open, msg)
+		if len(open) == 3 || seen > 37 {
 			if len(open) == 3 {
 				p.send(wiretest.AppendPingreq(nil))
 				p.want(wire.Pingresp) // and not a fourth message

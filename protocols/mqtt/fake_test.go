@@ -116,7 +116,9 @@ func (c *fakeClient) WatchAlarms(fn func()) {
 }
 
 func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Completion, onTakeover func()) (attachment, bool, error) {
-	id, clean, expiry := a.ClientID, a.Clean, a.Expiry
+	id := a.ClientID
+	clean := a.Clean
+	expiry := a.Expiry
 	n := c.node
 	n.mu.Lock()
 	s := n.sessions[id]
@@ -130,7 +132,8 @@ func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Co
 	s, present := n.sessions[id]
 	if s != nil && s.left != nil {
 		s.left.Stop()
-		if s.left = nil; clean {
+		s.left = nil
+		if clean {
 			n.publishWill(s)
 		}
 	}
@@ -138,7 +141,9 @@ func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Co
 		s, present = &fakeSession{node: n, ids: map[uint16]bool{}, id: id, subs: map[string]kernel.Subscription{}, subscribers: map[string]*fakeConsumer{}}, false
 		n.sessions[id] = s
 	}
-	s.expiry, s.onTakeover, s.detached = expiry, onTakeover, make(chan struct{})
+	s.expiry = expiry
+	s.onTakeover = onTakeover
+	s.detached = make(chan struct{})
 	s.will = a.Will
 	return &fakePublisher{s, c, done}, present, nil
 }

@@ -20,7 +20,9 @@ var errIdle = errors.New("connection is idle")
 // hot path.
 func (c *conn) arm() error {
 	if c.alive || c.progress >= renewBytes {
-		c.alive, c.progress, c.lastInput = false, 0, time.Now()
+		c.alive = false
+		c.progress = 0
+		c.lastInput = time.Now()
 		if c.lastInput.Sub(c.renewed) >= idleAfter/4 {
 			c.renewed = c.lastInput
 			deadline := c.renewed.Add(idleAfter)
@@ -68,7 +70,9 @@ func (c *conn) readTimedOut() error {
 		return err
 	}
 	c.reader.Release()
-	c.msg, c.in, c.names = wire.Message{}, inbound{}, names{}
+	c.msg = wire.Message{}
+	c.in = inbound{}
+	c.names = names{}
 	c.acks.shrink()
 	return errIdle
 }
@@ -97,9 +101,15 @@ func (s *sender) stopWriter() bool {
 	if !s.idle || s.memory.poll {
 		return false
 	}
-	s.wake, s.buf, s.settles, s.msg = nil, nil, nil, message{}
+	s.wake = nil
+	s.buf = nil
+	s.settles = nil
+	s.msg = message{}
 	if w := &s.win; w.inFlight == 0 && w.queuedHead == len(w.queued) {
-		w.slots, w.queued, w.queuedHead, w.recalls = nil, nil, 0, nil
+		w.slots = nil
+		w.queued = nil
+		w.queuedHead = 0
+		w.recalls = nil
 	}
 	return true
 }

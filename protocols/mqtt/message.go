@@ -129,7 +129,9 @@ func (m *message) dropCopiedIDs() {
 	if !m.hasID || len(m.copiedIDs) == 0 {
 		return
 	}
-	kept, next, expiryAt := m.props[:0], 0, m.expiryAt
+	kept := m.props[:0]
+	next := 0
+	expiryAt := m.expiryAt
 	for _, id := range m.copiedIDs {
 		kept = append(kept, m.props[next:id[0]]...)
 		next = id[1]

@@ -92,11 +92,13 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 // in MQTT 5 (4.9). A 3.1.1 client does not know the limit, so reading pauses instead.
 func (c *conn) queueAck(m *wire.Message) (token uint64, duplicate bool, err error) {
 	for {
-		if token, duplicate = c.acks.add(m); token != noToken {
+		token, duplicate = c.acks.add(m)
+		if token != noToken {
 			return token, duplicate, nil
 		}
 		c.Flush() // completed publishes no longer count as in flight
-		if token, duplicate = c.acks.add(m); token != noToken {
+		token, duplicate = c.acks.add(m)
+		if token != noToken {
 			return token, duplicate, nil
 		}
 		if c.version == wire.V5 {

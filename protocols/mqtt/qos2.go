@@ -18,7 +18,8 @@ func (c *conn) pubrel(body []byte) error {
 		return err
 	}
 	c.acks.release(id)
-	if c.released = append(c.released, id); len(c.released) >= pubrelBatch {
+	c.released = append(c.released, id)
+	if len(c.released) >= pubrelBatch {
 		c.flushPubrels()
 	}
 	return nil
@@ -268,7 +269,8 @@ func (c *conn) pubcomp(body []byte) error {
 // slotFreed counts a freed slot. Credit is granted every ackBatch slots and at the end of
 // a read.
 func (c *conn) slotFreed() {
-	if c.acked++; c.acked >= ackBatch {
+	c.acked++
+	if c.acked >= ackBatch {
 		c.acked = 0
 		c.flushSettlement()
 		c.replenish()

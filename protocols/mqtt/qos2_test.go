@@ -438,7 +438,8 @@ func TestDuplicates(t *testing.T) {
 	add := func(id uint16, want bool) uint64 {
 		t.Helper()
 		token, duplicate := a.add(&wire.Message{QoS: 2, ID: id})
-		if a.submitted.Store(token); duplicate != want {
+		a.submitted.Store(token)
+		if duplicate != want {
 			t.Fatalf("publish %d: unexpected duplicate flag %v", token, duplicate)
 		}
 		return token

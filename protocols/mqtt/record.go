@@ -43,7 +43,9 @@ func (in *inbound) begin(payload []byte, qos byte) {
 	in.rec.Value = payload
 	in.rec.Timestamp = in.now
 	in.rec.Headers = in.rec.Headers[:0]
-	in.hasAlias, in.routeAt, in.id = false, 0, nil
+	in.hasAlias = false
+	in.routeAt = 0
+	in.id = nil
 	in.add(kernel.HeaderQoS, valuesQoS[qos])
 }
 
@@ -140,7 +142,9 @@ func (in *inbound) finish(topic string) {
 
 // clone copies the record so that it no longer aliases the packet.
 func (in *inbound) clone() {
-	in.rec.Key, in.rec.Value, in.id = slices.Clone(in.rec.Key), slices.Clone(in.rec.Value), slices.Clone(in.id)
+	in.rec.Key = slices.Clone(in.rec.Key)
+	in.rec.Value = slices.Clone(in.rec.Value)
+	in.id = slices.Clone(in.id)
 	for i := range in.rec.Headers {
 		h := &in.rec.Headers[i]
 		h.Key, h.Value = strings.Clone(h.Key), slices.Clone(h.Value)

@@ -249,7 +249,9 @@ func (s *sender) resendRecord(d *slot, v *kernel.View) bool {
 func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 	m, now := &s.msg, kernel.Millis()
 	fr := s.frameOf(d.subscriber, m)
-	fr.QoS, fr.ID, fr.Dup = d.qos, d.id, true
+	fr.QoS = d.qos
+	fr.ID = d.id
+	fr.Dup = true
 	fr.Retain = fr.Retain || retain
 	if s.tooLarge(fr.Size()) {
 		s.discard(kernel.DiscardTooLarge, string(m.topic))

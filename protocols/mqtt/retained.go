@@ -209,7 +209,8 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 		s.mu.Lock()
 		space := true
 		for st.at < len(st.page) && space && !s.closed && !st.parent.gone {
-			if space = s.backlog() < s.capped(lowMark) && s.retained(st, &st.page[st.at], now); space {
+			space = s.backlog() < s.capped(lowMark) && s.retained(st, &st.page[st.at], now)
+			if space {
 				st.last = st.page[st.at].Name
 				st.page[st.at] = kernel.Retained{}
 				st.at++

@@ -83,7 +83,8 @@ func (s *sender) unlock() {
 	var wake chan struct{}
 	if s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || s.memory.poll && !s.memory.seen) {
 		s.idle = false
-		if wake = s.wake; wake == nil {
+		wake = s.wake
+		if wake == nil {
 			s.wake = make(chan struct{}, 1)
 			go s.conn.write()
 		}

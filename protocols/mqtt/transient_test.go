@@ -35,7 +35,8 @@ func TestTransient(t *testing.T) {
 		if string(m.Payload) != "p"+qos || m.QoS != byte(i) || string(m.Topic) != "x/y" {
 			t.Errorf("unexpected message %+v", m)
 		}
-		if m.Properties.Next(); m.Properties.ID != wire.PropSubscriptionIdentifier || m.Properties.Num != 300 {
+		m.Properties.Next()
+		if m.Properties.ID != wire.PropSubscriptionIdentifier || m.Properties.Num != 300 {
 			t.Errorf("identifier %d", m.Properties.Num)
 		}
 	}

@@ -108,7 +108,8 @@ func (w *window) take(f *subscriber, qos byte, partition int32, offset int64) ui
 		w.grow()
 	}
 	for {
-		if w.last++; w.last == 0 {
+		w.last++
+		if w.last == 0 {
 			w.last = 1
 		}
 		if s := w.at(w.last); s.id == 0 {
@@ -392,7 +393,8 @@ func (w *window) grant() (*subscriber, int) {
 		}
 		f.credit += n
 		w.credit += n
-		if w.addHolder(f); f.credit <= 0 {
+		w.addHolder(f)
+		if f.credit <= 0 {
 			w.requestCredit(f) // it received more than its remaining credit
 		}
 		return f, n
@@ -419,7 +421,8 @@ func (w *window) allowance(f *subscriber) int {
 func pop(line *[]*subscriber) *subscriber {
 	f := (*line)[0]
 	(*line)[0] = nil
-	if *line = (*line)[1:]; len(*line) == 0 {
+	*line = (*line)[1:]
+	if len(*line) == 0 {
 		*line = nil
 	}
 	f.needsCredit = false

@@ -96,7 +96,8 @@ func (c *conn) writeAll(b []byte) error {
 		if _, err := c.net.Write(b[:n]); err != nil {
 			return err
 		}
-		if b = b[n:]; len(b) > 0 {
+		b = b[n:]
+		if len(b) > 0 {
 			c.out.progress(n)
 		}
 	}

@@ -235,7 +235,8 @@ func (s *Store) pin(id string) (release func()) {
 		once.Do(func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if s.pins[id]--; s.pins[id] == 0 {
+			s.pins[id]--
+			if s.pins[id] == 0 {
 				delete(s.pins, id)
 			}
 		})

@@ -239,7 +239,8 @@ func TestCrash(t *testing.T) {
 			var left *vfstest.MemFS
 			n := 0
 			fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
-				if n++; n == at {
+				n++
+				if n == at {
 					left = disk.CrashClone(rng)
 				}
 			}})

@@ -59,7 +59,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; { // copy in chunks to keep the buffer small
 		n := min(len(rest), chunk)
 		w.buf = append(w.buf, rest[:n]...)
-		if rest = rest[n:]; len(w.buf) >= chunk {
+		rest = rest[n:]
+		if len(w.buf) >= chunk {
 			w.flush()
 		}
 	}

@@ -15,7 +15,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("decoded %d, %d, %q; want MaxUint64, -5, text", u, i, s)
 	}
 	var x, y, z bool
-	if r.Flags(&x, &y, &z); !x || y || !z {
+	r.Flags(&x, &y, &z)
+	if !x || y || !z {
 		t.Errorf("flags = %v, %v, %v; want true, false, true", x, y, z)
 	}
 	if err := r.Done(); err != nil {

@@ -87,7 +87,8 @@ func (w *Writer) write(b []byte) {
 	}
 	w.meta.Size += int64(len(b))
 	w.meta.Sum = crc32.Update(w.meta.Sum, castagnoli, b)
-	if w.dirty += len(b); w.dirty >= syncBytes {
+	w.dirty += len(b)
+	if w.dirty >= syncBytes {
 		w.sync()
 	}
 }

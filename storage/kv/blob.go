@@ -122,7 +122,8 @@ func (b *blobs) pin() uint64 {
 
 func (b *blobs) unpin(epoch uint64) {
 	b.mu.Lock()
-	if b.readers[epoch]--; b.readers[epoch] == 0 {
+	b.readers[epoch]--
+	if b.readers[epoch] == 0 {
 		delete(b.readers, epoch)
 	}
 	pending := len(b.obsolete) > 0

@@ -246,7 +246,8 @@ func (s *Store) First(prefix, from []byte) (key []byte, ok bool, err error) {
 		opts.Prefix, opts.PrefetchValues = stored(kindValue, prefix), false
 		it := tx.NewIterator(opts)
 		defer it.Close()
-		if it.Seek(stored(kindValue, from)); it.Valid() {
+		it.Seek(stored(kindValue, from))
+		if it.Valid() {
 			key, ok = it.Item().KeyCopy(nil)[1:], true
 		}
 		return nil

@@ -95,7 +95,8 @@ func TestIterate(t *testing.T) {
 	}
 	n := 0
 	must(t, s.Iterate(nil, func(_, _ []byte, _ uint64) error {
-		if n++; n == 5 {
+		n++
+		if n == 5 {
 			return ErrStop
 		}
 		return nil
@@ -185,7 +186,8 @@ func TestLargeValuesAndReopen(t *testing.T) {
 	s, err = Open(dir, nil)
 	must(t, err)
 	n = 0
-	if must(t, s.Iterate(nil, count)); n != 0 {
+	must(t, s.Iterate(nil, count))
+	if n != 0 {
 		t.Errorf("reopened store has %d keys, want 0", n)
 	}
 	must(t, s.Close())

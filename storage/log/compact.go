@@ -99,7 +99,8 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 		if r.Base >= end {
 			break
 		}
-		if batches += int(r.Entries); i > 0 && (due.Bytes+r.Bytes > policy.StepBytes || batches > stepBatches) {
+		batches += int(r.Entries)
+		if i > 0 && (due.Bytes+r.Bytes > policy.StepBytes || batches > stepBatches) {
 			due.More = true
 			break
 		}
@@ -239,7 +240,9 @@ func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
 	}
 	l.offsets = nil
 	m := newOffsetMap(int(min(max(limit-from, 0), int64(l.compactionKeys))))
-	m.partition, m.from, m.to = c.p.id, from, limit
+	m.partition = c.p.id
+	m.from = from
+	m.to = limit
 	var it record.Iter
 	errFull := errors.New("offset map is full")
 	err := p.scan(c.runs, from, limit, func(r *run, e *segment.Entry, batch []byte) error {
@@ -287,7 +290,8 @@ func (p *Plan) scan(runs []run, from, to int64, fn func(*run, *segment.Entry, []
 			}
 			rest = rest[e.Length:]
 		}
-		if pending = pending[:0]; p.pace != nil {
+		pending = pending[:0]
+		if p.pace != nil {
 			return p.pace(0) // lets the caller cancel
 		}
 		return nil
@@ -329,7 +333,8 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 	if err != nil {
 		return err
 	}
-	if p.log.offsets = nil; end < keys.to {
+	p.log.offsets = nil
+	if end < keys.to {
 		p.log.offsets = keys // for the next step of the pass
 	}
 	var (
@@ -355,7 +360,8 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 	compacted := max(from, keys.to)
 	err = p.scan(runs, c.start, end, func(r *run, e *segment.Entry, batch []byte) error {
 		old, fresh := record.DeleteHorizon(batch), int64(0)
-		if expired = old != 0 && old <= step.Now; e.Last() < keys.to {
+		expired = old != 0 && old <= step.Now
+		if e.Last() < keys.to {
 			fresh = step.Horizon
 		}
 		out, tombstones, err := filter.Apply(batch, fresh, keep)
@@ -378,7 +384,8 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 		if err := w.Append(out, 1); err != nil {
 			return err
 		}
-		if unpaced += len(out); unpaced >= windowBytes && p.pace != nil {
+		unpaced += len(out)
+		if unpaced >= windowBytes && p.pace != nil {
 			err, unpaced = p.pace(unpaced), 0
 		}
 		return err

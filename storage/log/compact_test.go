@@ -41,7 +41,8 @@ func readKeyed(t *testing.T, p *Partition) (out []keyed) {
 func lastValues(records []keyed) map[string]string {
 	state := make(map[string]string)
 	for _, r := range records {
-		if state[r.key] = r.value; r.value == "" {
+		state[r.key] = r.value
+		if r.value == "" {
 			delete(state, r.key)
 		}
 	}
@@ -219,7 +220,8 @@ func TestCompactionModel(t *testing.T) {
 				default:
 					m.compact(id, end-m.rng.Int63n(30), m.rng.Float64()/2)
 				}
-				if m.now++; m.now%3 == 0 {
+				m.now++
+				if m.now%3 == 0 {
 					m.check()
 				}
 			}

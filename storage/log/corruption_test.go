@@ -340,7 +340,8 @@ func TestRepair(t *testing.T) {
 		if err := errors.Join(g.log.Check(seg.ID), g.log.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if g = open(t, f.fs, f.wal, 0, m); len(g.log.Repaired()) != 0 {
+		g = open(t, f.fs, f.wal, 0, m)
+		if len(g.log.Repaired()) != 0 {
 			t.Errorf("byte %d corrupt: the second Open repaired the segment again", pos)
 		}
 	}

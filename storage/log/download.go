@@ -55,7 +55,8 @@ func (l *Log) Fetch(id uint64) (*Fetch, error) {
 func (l *Log) wanted(id uint64) (s *segmentFile, missing bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if s = l.missing[id]; s != nil {
+	s = l.missing[id]
+	if s != nil {
 		return s, true
 	}
 	if i := slices.IndexFunc(l.segments, func(s *segmentFile) bool { return s.meta.ID == id }); i >= 0 {
@@ -87,7 +88,8 @@ func (f *Fetch) Write(b []byte) (int, error) {
 	}
 	n, err := f.file.WriteAt(b, f.at)
 	f.at += int64(n)
-	if f.unsynced += n; err == nil && f.unsynced >= fetchSync {
+	f.unsynced += n
+	if err == nil && f.unsynced >= fetchSync {
 		f.unsynced = 0
 		err = f.file.Sync()
 	}

@@ -223,7 +223,10 @@ func (l *Log) Install(p *Plan) error {
 	if !p.merge {
 		l.flushed.Store(p.index)
 	}
-	p.parts, p.runs, p.needs, p.sources = nil, nil, nil, nil
+	p.parts = nil
+	p.runs = nil
+	p.needs = nil
+	p.sources = nil
 	return nil
 }
 
@@ -244,7 +247,11 @@ func (l *Log) AbortAll() error {
 		if plan.seg != nil {
 			errs = append(errs, plan.seg.file().Close(), l.fs.Remove(l.path(plan.index)))
 		}
-		plan.parts, plan.runs, plan.needs, plan.sources, plan.seg = nil, nil, nil, nil, nil
+		plan.parts = nil
+		plan.runs = nil
+		plan.needs = nil
+		plan.sources = nil
+		plan.seg = nil
 	}
 	l.plans = nil
 	if err := errors.Join(errs...); err != nil {

@@ -116,7 +116,8 @@ func (p *Plan) adjacentSources() ([]*segmentFile, error) {
 // caller holds mu.
 func (p *Partition) runsIn(segments []*segmentFile) (from, to int) {
 	in := func(r run) bool { return slices.Contains(segments, r.seg) }
-	if from = slices.IndexFunc(p.runs, in); from < 0 {
+	from = slices.IndexFunc(p.runs, in)
+	if from < 0 {
 		return 0, 0
 	}
 	to = from

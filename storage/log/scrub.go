@@ -101,7 +101,8 @@ func (h Extent) FindCorruption(pace func(bytes int) error, found func(*Corruptio
 			}
 			at, rest = record.LastOffset(batch)+1, more
 		}
-		if buf = data; pace != nil {
+		buf = data
+		if pace != nil {
 			if err := pace(len(data)); err != nil {
 				return err
 			}

@@ -92,7 +92,9 @@ func TestSweep(t *testing.T) {
 // changing the log.
 func TestCompactSegments(t *testing.T) {
 	f := newFixture(t, 0)
-	p, q, r := f.create(1), f.create(2), f.create(3)
+	p := f.create(1)
+	q := f.create(2)
+	r := f.create(3)
 	shared := batch("shared", 200, 0)
 	var want []rec
 	for i := range 4 {

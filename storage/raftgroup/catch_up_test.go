@@ -190,7 +190,8 @@ func TestCatchUpBatchLimits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if g.extendBatch(&req, catchUpEntries); len(req.Entries) != c.want {
+		g.extendBatch(&req, catchUpEntries)
+		if len(req.Entries) != c.want {
 			t.Errorf("%s: got %d entries, want %d", name, len(req.Entries), c.want)
 		}
 	}

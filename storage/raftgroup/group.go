@@ -191,7 +191,8 @@ func (g *Group) supervise() {
 	for {
 		select {
 		case leads := <-g.notify:
-			if again = false; leads {
+			again = false
+			if leads {
 				again = g.lead()
 			} else {
 				g.mute.Store(false)

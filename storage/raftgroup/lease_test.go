@@ -55,7 +55,8 @@ func TestLease(t *testing.T) {
 	renewals = 0
 	now = 1095
 	l.Acked("b", 7, 1094)
-	if now = 1300; renewals != 1 { // the lease had just expired
+	now = 1300
+	if renewals != 1 { // the lease had just expired
 		t.Fatalf("got %d renewals, want 1", renewals)
 	}
 	l.Suspend()
@@ -135,7 +136,8 @@ func TestNoVoteAfterStart(t *testing.T) {
 	if err := s.SetUint64([]byte(KeyCurrentTerm), 3); err != nil {
 		t.Fatal(err)
 	}
-	if now = 100; !s.mayVote() {
+	now = 100
+	if !s.mayVote() {
 		t.Error("voting is still blocked after the lease period")
 	}
 	if err := errors.Join(s.SetUint64([]byte(keyVoteTerm), 3), s.Set([]byte("LastVoteCand"), []byte("b")), log.Close()); err != nil {

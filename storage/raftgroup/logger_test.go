@@ -46,7 +46,8 @@ func TestRaftLogLevels(t *testing.T) {
 		}
 		out.Reset()
 		l = newLogger(zerolog.New(&out).Level(zerolog.WarnLevel))
-		if l.Warn(tc.msg, args...); (out.Len() == 0) != (tc.want == "info" || tc.want == "debug") {
+		l.Warn(tc.msg, args...)
+		if (out.Len() == 0) != (tc.want == "info" || tc.want == "debug") {
 			t.Errorf("%s at level warn: logged %q, want output only for warnings and errors", tc.msg, &out)
 		}
 	}

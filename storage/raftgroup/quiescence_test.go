@@ -81,11 +81,13 @@ func TestNoQuiescenceForSlowFollower(t *testing.T) {
 		time.Sleep(s.period/2 - f.takes)
 		for range 3 {
 			begin := time.Now()
-			if _ = s.send(heartbeatRequest); time.Since(begin) != f.takes {
+			_ = s.send(heartbeatRequest)
+			if time.Since(begin) != f.takes {
 				t.Errorf("heartbeat took %v, want only the follower's response time", time.Since(begin))
 			}
 			before := f.sent
-			if _, _ = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, LeaderCommitIndex: 1}, nil); f.sent == before {
+			_, _ = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, LeaderCommitIndex: 1}, nil)
+			if f.sent == before {
 				t.Error("an append to a slow follower was suppressed")
 			}
 		}

@@ -38,7 +38,10 @@ func (b *Builder) Size() int { return max(len(b.buf), HeaderSize) }
 
 // SetProducer sets the idempotent producer and the sequence number of the first record.
 func (b *Builder) SetProducer(id int64, epoch int16, baseSequence int32) {
-	b.producer, b.producerID, b.producerEpoch, b.baseSequence = true, id, epoch, baseSequence
+	b.producer = true
+	b.producerID = id
+	b.producerEpoch = epoch
+	b.baseSequence = baseSequence
 }
 
 // SetAttributes sets attribute bits, such as AttrTransactional or AttrControl.
@@ -115,9 +118,13 @@ func (b *Builder) Bytes() []byte {
 	}
 	h := b.buf[:HeaderSize]
 	clear(h)
-	id, epoch, seq := int64(-1), int16(-1), int32(-1)
+	id := int64(-1)
+	epoch := int16(-1)
+	seq := int32(-1)
 	if b.producer {
-		id, epoch, seq = b.producerID, b.producerEpoch, b.baseSequence
+		id = b.producerID
+		epoch = b.producerEpoch
+		seq = b.baseSequence
 	}
 	binary.BigEndian.PutUint32(h[posLength:], uint32(len(b.buf)-lengthOverhead))
 	h[posMagic] = Magic

@@ -56,18 +56,24 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 	for v := it.View(); it.Next(); {
 		if keep(v) {
 			f.kept = append(f.kept, it.data[it.pos-v.Size:it.pos]...)
-			count, maxTS, tombstones = count+1, max(maxTS, v.Timestamp), tombstones || v.IsTombstone()
+			count = count + 1
+			maxTS = max(maxTS, v.Timestamp)
+			tombstones = tombstones || v.IsTombstone()
 		}
 	}
 	if err := it.Err(); err != nil {
 		return nil, false, err
 	}
-	records, attributes, first := f.kept, Attributes(batch), FirstTimestamp(batch)
+	records := f.kept
+	attributes := Attributes(batch)
+	first := FirstTimestamp(batch)
 	if tombstones && horizon != 0 && attributes&AttrDeleteHorizon == 0 {
 		// Longer deltas could push a huge batch over the limits. It then keeps its tombstones.
 		f.rebased = appendRebased(f.rebased[:0], records, first-horizon)
 		if len(f.rebased) <= min(MaxBatchBytes-HeaderSize, f.Decompressor.limit(MaxBatchBytes)) {
-			records, attributes, first = f.rebased, attributes|AttrDeleteHorizon, horizon
+			records = f.rebased
+			attributes = attributes | AttrDeleteHorizon
+			first = horizon
 		}
 	}
 	if count == Count(batch) && attributes == Attributes(batch) {

@@ -45,9 +45,15 @@ func (it *Iter) Reset(batch []byte, d *Decompressor) error {
 // only the header of batch and does not retain it.
 func (it *Iter) ResetRecords(batch, records []byte) {
 	attributes := Attributes(batch)
-	it.data, it.pos, it.err = records, 0, nil
-	it.left, it.prev, it.last = Count(batch), -1, LastOffsetDelta(batch)
-	it.base, it.first, it.maxTS = BaseOffset(batch), FirstTimestamp(batch), MaxTimestamp(batch)
+	it.data = records
+	it.pos = 0
+	it.err = nil
+	it.left = Count(batch)
+	it.prev = -1
+	it.last = LastOffsetDelta(batch)
+	it.base = BaseOffset(batch)
+	it.first = FirstTimestamp(batch)
+	it.maxTS = MaxTimestamp(batch)
 	it.logTime = attributes&AttrLogAppendTime != 0
 	it.view = View{Attributes: attributes, ProducerID: ProducerID(batch), LeaderEpoch: LeaderEpoch(batch)}
 }
@@ -85,10 +91,12 @@ func (it *Iter) Next() bool {
 		return it.fail("offset delta")
 	}
 	v := &it.view
-	if v.Key, pos = field(b, pos); pos < 0 {
+	v.Key, pos = field(b, pos)
+	if pos < 0 {
 		return it.fail("key")
 	}
-	if v.Value, pos = field(b, pos); pos < 0 {
+	v.Value, pos = field(b, pos)
+	if pos < 0 {
 		return it.fail("value")
 	}
 	count, pos := varint(b, pos)

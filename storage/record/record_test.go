@@ -368,7 +368,8 @@ func BenchmarkAppend(b *testing.B) {
 			var bld Builder
 			b.ReportAllocs()
 			for b.Loop() {
-				if bld.Append(&r); bld.Count() == 1000 {
+				bld.Append(&r)
+				if bld.Count() == 1000 {
 					bld.Bytes()
 					bld.Reset()
 				}

@@ -35,7 +35,8 @@ func varint(b []byte, pos int) (int64, int) {
 	if u < 0x80 {
 		return unzigzag(u), pos + 1
 	}
-	if pos++; pos < len(b) && b[pos] < 0x80 {
+	pos++
+	if pos < len(b) && b[pos] < 0x80 {
 		return unzigzag(u&0x7f | uint64(b[pos])<<7), pos + 1
 	}
 	return longVarint(b, pos-1)

@@ -42,7 +42,8 @@ func (v *View) ReadWire(b []byte) (rest []byte, err error) {
 		Attributes: int16(binary.LittleEndian.Uint16(b[28:])),
 	}
 	pos := wireFixedSize
-	if v.Key, pos = field(b, pos); pos >= 0 {
+	v.Key, pos = field(b, pos)
+	if pos >= 0 {
 		v.Value, pos = field(b, pos)
 	}
 	count := int64(-1)

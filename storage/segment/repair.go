@@ -67,7 +67,9 @@ func (f *File) findFooter() error {
 		return err
 	}
 	first := decodeRun(table) // its index begins where the batches end
-	f.foot.tablePos, f.foot.runs, f.foot.tableCRC = at, uint32(len(table)/RunSize), crc(table)
+	f.foot.tablePos = at
+	f.foot.runs = uint32(len(table) / RunSize)
+	f.foot.tableCRC = crc(table)
 	f.foot.dataEnd = first.IndexPos
 	for pos := int64(HeaderSize); pos < f.foot.dataEnd; f.foot.batches++ {
 		b, err := f.read(pos, batchPrefix)

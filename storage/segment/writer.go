@@ -68,7 +68,9 @@ func (w *Writer) SetCompacted(offset, horizon int64) {
 func (w *Writer) Add(e Entry) {
 	r := &w.run
 	if r.Entries == 0 {
-		r.Base, r.MaxTime, r.Compacted = e.Base, e.MaxTime, max(r.Compacted, e.Base)
+		r.Base = e.Base
+		r.MaxTime = e.MaxTime
+		r.Compacted = max(r.Compacted, e.Base)
 		r.FirstAppended = e.Appended
 	}
 	if e.Last() < r.Compacted {
@@ -140,7 +142,8 @@ func (w *Writer) put(b []byte, pos int64) {
 		w.err = fmt.Errorf("segment: write %d bytes at %d, wrote %d: %w", len(b), pos, n, err)
 		return
 	}
-	if w.unsynced += len(b); w.unsynced >= syncBytes {
+	w.unsynced += len(b)
+	if w.unsynced >= syncBytes {
 		w.unsynced = 0
 		if err := w.file.Sync(); err != nil {
 			w.err = fmt.Errorf("segment: sync: %w", err)

@@ -291,7 +291,8 @@ func (r *round) accept(batch []*request) (accepted []*request, total int64) {
 	r.accepted = r.accepted[:0]
 	for _, q := range batch {
 		proceed, err := q.group.check(q)
-		if q.err = err; !proceed {
+		q.err = err
+		if !proceed {
 			continue
 		}
 		r.accepted = append(r.accepted, q)
@@ -385,11 +386,15 @@ func (r *round) reset() {
 	clear(r.vec)
 	clear(r.locs)
 	clear(r.accepted)
-	r.vec, r.locs, r.accepted = r.vec[:0], r.locs[:0], r.accepted[:0]
+	r.vec = r.vec[:0]
+	r.locs = r.locs[:0]
+	r.accepted = r.accepted[:0]
 	if cap(r.arena) > 4<<20 {
 		r.arena = nil
 	}
-	r.arena, r.mark, r.file = r.arena[:0], 0, nil
+	r.arena = r.arena[:0]
+	r.mark = 0
+	r.file = nil
 }
 
 func unixNano(t time.Time) int64 {

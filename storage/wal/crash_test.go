@@ -192,7 +192,8 @@ func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.Mem
 	countdown := 1 + h.rng.Intn(120)
 	fault := vfstest.NewFault(disk)
 	fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
-		if countdown--; countdown == 0 {
+		countdown--
+		if countdown == 0 {
 			rng := h.rng
 			if keepAll {
 				rng = nil

@@ -126,7 +126,8 @@ func getFileHeader(b []byte, seq uint64) (salt uint32, err error) {
 	if v := b[4]; v != fileVersion {
 		b[4] = fileVersion
 		sum := crc32.Checksum(b[:20], castagnoli)
-		if b[4] = v; binary.LittleEndian.Uint32(b[20:]) == sum {
+		b[4] = v
+		if binary.LittleEndian.Uint32(b[20:]) == sum {
 			return 0, errHeader // only the version byte is corrupt
 		}
 		return 0, errVersion

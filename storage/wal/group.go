@@ -310,8 +310,13 @@ func (g *Group) drop() {
 	if g.first < g.next {
 		g.cut(g.next)
 	}
-	g.first, g.next, g.locs, g.bytes = 0, 0, nil, 0
-	g.cache, g.held, g.voteTerm = nil, 0, nil
+	g.first = 0
+	g.next = 0
+	g.locs = nil
+	g.bytes = 0
+	g.cache = nil
+	g.held = 0
+	g.voteTerm = nil
 	g.kv = map[string][]byte{}
 }
 

@@ -34,7 +34,9 @@ func (w *WAL) reclaim() error {
 			w.mu.Unlock()
 			return nil
 		}
-		oldest, n, wasteful := w.files[0], len(w.files), w.wasteful()
+		oldest := w.files[0]
+		n := len(w.files)
+		wasteful := w.wasteful()
 		w.mu.Unlock()
 		if oldest.live.Load() == 0 {
 			if err := w.removeOldest(oldest); err != nil {

@@ -364,7 +364,9 @@ func (rp *replay) finish() error {
 			return fmt.Errorf("%w: entries %d..%d of group %d are missing", ErrCorrupt, g.first, base-1, g.id)
 		}
 		rest := g.locs
-		g.locs, g.next, g.bytes = nil, g.first, 0
+		g.locs = nil
+		g.next = g.first
+		g.bytes = 0
 		for i := g.first; i < base; i++ {
 			at, ok := moved[i]
 			if !ok {

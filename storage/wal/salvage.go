@@ -282,7 +282,9 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	if err := s.clear(dir); err != nil {
 		return err
 	}
-	opts.NoPrecreate, opts.MustExist, opts.firstSeq = true, false, seqs[len(seqs)-1]+1
+	opts.NoPrecreate = true
+	opts.MustExist = false
+	opts.firstSeq = seqs[len(seqs)-1] + 1
 	w, err := Open(s.fs, dir, opts)
 	if err != nil {
 		return err
@@ -333,7 +335,9 @@ func (r *salvagedGroup) writeTo(g *Group, first, next uint64) error {
 		}
 		l := &raft.Log{}
 		h.toLog(data, ext, l)
-		logs, size, term = append(logs, l), size+int64(at.size), max(term, l.Term)
+		logs = append(logs, l)
+		size = size + int64(at.size)
+		term = max(term, l.Term)
 		if size >= min(salvageBatch, g.w.opts.FileSize/8) || i == next-1 {
 			if err := g.StoreLogs(logs); err != nil {
 				return err

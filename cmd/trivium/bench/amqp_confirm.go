@@ -106,7 +106,8 @@ func publish(ctx context.Context, o Options, w *window, conn net.Conn, read func
 		if share > 0 {
 			n = min(n, share-sent)
 		}
-		if n = pace.wait(run, n); n == 0 {
+		n = pace.wait(run, n)
+		if n == 0 {
 			break
 		}
 		for n > 0 {

@@ -97,7 +97,9 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	if err != nil {
 		return res, fmt.Errorf("%s against %s: %w", name, o.Target, err)
 	}
-	res.Scenario, res.Target, res.Size = name, o.Target, o.Size
+	res.Scenario = name
+	res.Target = o.Target
+	res.Size = o.Size
 	return res, nil
 }
 
@@ -125,7 +127,9 @@ func (r *Result) finish(done uint64, o Options, elapsed time.Duration, h *histog
 	r.Seconds = elapsed.Seconds()
 	r.Rate = float64(done) / r.Seconds
 	r.MBs = r.Rate * float64(o.Size) / 1e6
-	r.P50, r.P99, r.Max = h.quantile(0.50), h.quantile(0.99), h.max()
+	r.P50 = h.quantile(0.50)
+	r.P99 = h.quantile(0.99)
+	r.Max = h.max()
 	if o.PID > 0 && done > 0 {
 		r.CPUMicros = float64(cpu.Microseconds()) / float64(done)
 	}

@@ -34,7 +34,9 @@ func freshTopic(ctx context.Context, c *kgo.Client, o Options) error {
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.TimeoutMillis = 5000
 	t := kmsg.NewCreateTopicsRequestTopic()
-	t.Topic, t.NumPartitions, t.ReplicationFactor = o.Name, int32(max(o.Partitions, 1)), 1
+	t.Topic = o.Name
+	t.NumPartitions = int32(max(o.Partitions, 1))
+	t.ReplicationFactor = 1
 	create.Topics = append(create.Topics, t)
 	resp, err := create.RequestWith(ctx, c)
 	if err != nil {

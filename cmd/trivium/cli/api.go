@@ -58,7 +58,8 @@ func clientTLS(caFile string) (*tls.Config, error) {
 	if err != nil {
 		return nil, UsageError{fmt.Errorf("--ca-file: %w", err)}
 	}
-	if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+	config.RootCAs = x509.NewCertPool()
+	if !config.RootCAs.AppendCertsFromPEM(pem) {
 		return nil, usage("--ca-file %s contains no certificate", caFile)
 	}
 	return config, nil

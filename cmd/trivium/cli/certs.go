@@ -121,7 +121,8 @@ func loadOrCreateCA(dir string, life time.Duration) (*x509.Certificate, *ecdsa.P
 	if raw, err = os.ReadFile(keyFile); err != nil {
 		return nil, nil, UsageError{fmt.Errorf("read the CA key: %w", err)}
 	}
-	if block, _ = pem.Decode(raw); block == nil {
+	block, _ = pem.Decode(raw)
+	if block == nil {
 		return nil, nil, usage("%s contains no key", keyFile)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
@@ -138,7 +139,10 @@ func createCA(certFile, keyFile string, life time.Duration) (*x509.Certificate, 
 		return nil, nil, err
 	}
 	t := template("trivium cluster", life)
-	t.IsCA, t.BasicConstraintsValid, t.KeyUsage, t.ExtKeyUsage = true, true, x509.KeyUsageCertSign|x509.KeyUsageCRLSign, nil
+	t.IsCA = true
+	t.BasicConstraintsValid = true
+	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+	t.ExtKeyUsage = nil
 	t.MaxPathLenZero = true
 	der, err := x509.CreateCertificate(rand.Reader, t, t, &key.PublicKey, key)
 	if err != nil {

@@ -257,7 +257,8 @@ func parseNodeHosts(arg string) (node string, names []string, err error) {
 		return "", nil, usage("%q is not NODE[=HOST,...]: NODE is a node ID of at least 1", arg)
 	}
 	for _, h := range strings.Split(list, ",") {
-		if h = strings.TrimSpace(h); h != "" {
+		h = strings.TrimSpace(h)
+		if h != "" {
 			names = append(names, h)
 		}
 	}

@@ -74,7 +74,8 @@ func TestClusterCommands(t *testing.T) {
 		{[]string{"rebalance"}, asked{method: "POST", path: "/api/cluster/rebalance"}},
 	} {
 		got, _, err := run(t, 200, `{"leader":"1"}`, "", append([]string{"cluster"}, tt.args...)...)
-		if tt.want.user = "guest:guest"; err != nil || len(got) != 1 || got[0] != tt.want {
+		tt.want.user = "guest:guest"
+		if err != nil || len(got) != 1 || got[0] != tt.want {
 			t.Errorf("cluster %v: got requests %+v, error %v; want only %+v", tt.args, got, err, tt.want)
 		}
 	}

@@ -59,7 +59,8 @@ func TestStatusWaitCondition(t *testing.T) {
 				{Group: 0, Leader: "1", Voters: all}, {Group: 1, Leader: "2", Voters: all, Replicas: []string{"2", "3", "1"}, Ready: true},
 			},
 		}
-		if tt.change(&s); s.healthy() != tt.want {
+		tt.change(&s)
+		if s.healthy() != tt.want {
 			t.Errorf("%s: got healthy = %t, want %t", name, !tt.want, tt.want)
 		}
 	}

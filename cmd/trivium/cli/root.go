@@ -73,7 +73,8 @@ func knownCommand(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	hint := "see `trivium --help`"
-	if cmd.SuggestionsMinimumDistance = 2; len(cmd.SuggestionsFor(args[0])) > 0 {
+	cmd.SuggestionsMinimumDistance = 2
+	if len(cmd.SuggestionsFor(args[0])) > 0 {
 		hint = "did you mean " + strings.Join(cmd.SuggestionsFor(args[0]), " or ") + "?"
 	}
 	return UsageError{fmt.Errorf("unknown command %q; %s", args[0], hint)}

@@ -50,11 +50,15 @@ type Queues struct {
 func (c *Config) Settings() *broker.Settings {
 	s := broker.DefaultSettings()
 	s.Anonymous, s.AnonymousUser = c.Access.Anonymous, c.Access.AnonymousUser
-	s.Logins.MaxDelay, s.Logins.BanAfter, s.Logins.BanTime = c.Access.MaxDelay, c.Access.BanAfter, c.Access.BanTime
+	s.Logins.MaxDelay = c.Access.MaxDelay
+	s.Logins.BanAfter = c.Access.BanAfter
+	s.Logins.BanTime = c.Access.BanTime
 	if c.Access.BanAfter == 0 {
 		s.Logins.BanAfter = -1
 	}
-	s.AutoCreateTopics, s.AutoCreatePartitions, s.AutoCreateQueues = c.Topics.AutoCreate, int32(c.Topics.Partitions), c.Queues.AutoCreate
+	s.AutoCreateTopics = c.Topics.AutoCreate
+	s.AutoCreatePartitions = int32(c.Topics.Partitions)
+	s.AutoCreateQueues = c.Queues.AutoCreate
 	s.RetentionBudget = int64(c.Retention.Budget)
 	return s
 }

@@ -42,7 +42,8 @@ func (m Memory) WithDefaults(limit int64) Memory {
 		if *s.v > 0 {
 			continue
 		}
-		if *s.v = s.ceiling; limit > 0 {
+		*s.v = s.ceiling
+		if limit > 0 {
 			*s.v = min(s.ceiling, Bytes(limit/s.divisor))
 		}
 	}

@@ -126,7 +126,8 @@ func wholeSeconds(p *problems, setting string, d time.Duration) {
 func split(text string) []string {
 	var out []string
 	for part := range strings.SplitSeq(text, ",") {
-		if part = strings.TrimSpace(part); part != "" {
+		part = strings.TrimSpace(part)
+		if part != "" {
 			out = append(out, part)
 		}
 	}

@@ -100,7 +100,8 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		if err != nil {
 			return confirmed, c.explain(err)
 		}
-		if pending = append(pending, confirm); len(pending) == window || len(payloads) == 0 {
+		pending = append(pending, confirm)
+		if len(pending) == window || len(payloads) == 0 {
 			if err := flush(); err != nil {
 				return confirmed, err
 			}

@@ -131,7 +131,8 @@ func pollKafka(ctx context.Context, c *kgo.Client, from *Source, handle func(*Me
 				return err
 			}
 			c.MarkCommitRecords(r)
-			if n++; from.reached(n) {
+			n++
+			if from.reached(n) {
 				return nil
 			}
 		}

@@ -133,7 +133,9 @@ func (n *process) awaitPromotion(ctx context.Context) {
 // limits returns the broker's memory and disk limits.
 func (n *process) limits(memory int64) broker.Limits {
 	l := n.config.Limits()
-	l.MemoryBytes, l.CacheBytes, l.Retained.Memory = memory, int64(n.memory.Cache), int64(n.memory.Retained)
+	l.MemoryBytes = memory
+	l.CacheBytes = int64(n.memory.Cache)
+	l.Retained.Memory = int64(n.memory.Retained)
 	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(n.memory.InFlight), int64(n.memory.Volatile)
 	l.Store.DiskFloor = int64(n.config.Disk.Low)
 	l.Store.ScrubEvery, l.Store.ScrubRate = n.config.Storage.ScrubInterval, int64(n.config.Storage.ScrubRate)

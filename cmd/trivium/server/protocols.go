@@ -81,7 +81,10 @@ func (n *process) shutdownServers(ctx context.Context) (wait func()) {
 		})
 		return done
 	}
-	amqp, mqtt, kafka, http := shutdown(n.servers["amqp"]), shutdown(n.servers["mqtt"]), shutdown(n.servers["kafka"]), shutdown(n.http)
+	amqp := shutdown(n.servers["amqp"])
+	mqtt := shutdown(n.servers["mqtt"])
+	kafka := shutdown(n.servers["kafka"])
+	http := shutdown(n.http)
 	closing := ctx
 	if !n.broker.Node.Alone() {
 		var cancel context.CancelFunc

@@ -153,7 +153,9 @@ func manyQueues(o *options) error {
 		if err != nil {
 			return err
 		}
-		rss, files, begin := n.status("VmRSS"), n.files(), time.Now()
+		rss := n.status("VmRSS")
+		files := n.files()
+		begin := time.Now()
 		for i := range o.queues {
 			if err := declare(ch, fmt.Sprintf("idle-%05d", i)); err != nil {
 				return err

@@ -89,7 +89,8 @@ func openConsole(o *options) error {
 			report("console: publish, closed and open", "%.0f/s, %.0f/s", rates[false], rates[true])
 			ratios = append(ratios, rates[true]/rates[false])
 		}
-		if slices.Sort(ratios); len(ratios) > 0 {
+		slices.Sort(ratios)
+		if len(ratios) > 0 {
 			median := (ratios[(len(ratios)-1)/2] + ratios[len(ratios)/2]) / 2
 			report("console: open / closed", "median %.3f, range %.3f to %.3f", median, ratios[0], ratios[len(ratios)-1])
 		}

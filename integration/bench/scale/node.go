@@ -161,7 +161,9 @@ func (s *sampler) start(pid int) {
 	s.close()
 	stop := make(chan struct{})
 	s.mu.Lock()
-	s.pid, s.high, s.stop = pid, 0, stop
+	s.pid = pid
+	s.high = 0
+	s.stop = stop
 	s.mu.Unlock()
 	go func() {
 		tick := time.NewTicker(time.Second)

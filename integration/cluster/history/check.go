@@ -55,7 +55,8 @@ func (t *Topic) Check(r Rules) []Violation {
 		return []Violation{{Kind: "unread", Detail: "the log of " + t.Name + " was not replayed"}}
 	}
 	for offset, payload := range t.log {
-		if c.count[payload]++; c.count[payload] == 1 {
+		c.count[payload]++
+		if c.count[payload] == 1 {
 			c.first[payload] = offset
 		}
 		if m := t.messages[payload]; m == nil || len(m.attempts) == 0 {
@@ -88,7 +89,9 @@ func (c *checker) add(kind, payload, detail string, args ...any) {
 // stored: a confirmed message is there, and there are no more copies than
 // attempts that may have stored one.
 func (c *checker) stored(payload string, m *message) {
-	n, ok, unknown := c.count[payload], 0, 0
+	n := c.count[payload]
+	ok := 0
+	unknown := 0
 	for _, a := range m.attempts {
 		switch a.Outcome {
 		case OK:

@@ -202,7 +202,8 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	if q.bytes.Load() > 4*delayedBytes {
 		return errDelayed
 	}
-	if q.list = append(q.list, d); q.bytes.Add(d.size) == d.size {
+	q.list = append(q.list, d)
+	if q.bytes.Add(d.size) == d.size {
 		q.drained = make(chan struct{})
 		go l.drain()
 	}
@@ -233,7 +234,8 @@ func (l *Leader) drain() {
 			}
 		}
 		q.mu.Lock()
-		if more = q.bytes.Add(-size) > 0; !more {
+		more = q.bytes.Add(-size) > 0
+		if !more {
 			close(q.drained)
 		}
 		q.mu.Unlock()

@@ -65,7 +65,9 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 // enter joins the store and ends the join that g.joining counts. It returns the consumers of the
 // session's earlier epochs.
 func (m *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
-	l, g, session := m.l, m.g, m.req.Options.Session
+	l := m.l
+	g := m.g
+	session := m.req.Options.Session
 	options := m.req.Options
 	options.AutoSettle = options.AutoSettle && !m.req.Remote
 	m.Consumer, err = l.store.JoinFrom(m.req.Connection, g.id, options, to)
@@ -87,7 +89,8 @@ func (m *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
 			err = errFenced
 		}
 	}
-	if g.joining--; err == nil {
+	g.joining--
+	if err == nil {
 		g.add(m)
 	} else {
 		l.schedule(g)
@@ -114,7 +117,8 @@ func (g *shareGroup) add(m *consumer) {
 		}
 		g.sessions[session][m] = struct{}{}
 	}
-	if g.joined = true; m.counted {
+	g.joined = true
+	if m.counted {
 		g.active++
 		g.consumed = true
 	}
@@ -124,7 +128,8 @@ func (g *shareGroup) add(m *consumer) {
 func (g *shareGroup) remove(m *consumer) {
 	delete(g.consumers, m)
 	session := m.req.Options.Session
-	if delete(g.sessions[session], m); len(g.sessions[session]) == 0 {
+	delete(g.sessions[session], m)
+	if len(g.sessions[session]) == 0 {
 		delete(g.sessions, session)
 	}
 }
@@ -172,7 +177,8 @@ func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 
 // Read implements datagroup.Consumer.
 func (m *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
-	if ok = m.Consumer.Read(r, fn); !ok && m.l.ctx.Err() != nil {
+	ok = m.Consumer.Read(r, fn)
+	if !ok && m.l.ctx.Err() != nil {
 		err = rpc.ErrNotLeader
 	}
 	return ok, err

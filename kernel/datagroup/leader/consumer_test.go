@@ -98,7 +98,8 @@ func TestRepeatedPurgeSparesNewerRecords(t *testing.T) {
 	must(t, err)
 	for _, want := range []int64{1, 0} {
 		res, err := f.ops.Purge(soon(t), &datagrouppb.PurgeRequest{Group: q.ref(), Below: map[int32]int64{0: progress.Partitions[0].End}})
-		if must(t, err); res.Purged != want {
+		must(t, err)
+		if res.Purged != want {
 			t.Errorf("purged %d records, want %d", res.Purged, want)
 		}
 		q.publish("new")

@@ -325,7 +325,8 @@ func (q queue) wantReady(want int64) {
 	t := q.f.t
 	t.Helper()
 	counts, err := q.f.ops.Count(soon(t), &datagrouppb.CountRequest{Group: q.ref()})
-	if must(t, err); counts.Ready != want {
+	must(t, err)
+	if counts.Ready != want {
 		t.Fatalf("%s has %d ready records, want %d", q.name, counts.Ready, want)
 	}
 }
@@ -399,7 +400,9 @@ func (in *inbox) wantEnded(t testing.TB, code kernel.Code) {
 }
 
 func (q queue) tryJoin(req datagroup.JoinRequest) (datagroup.Consumer, *inbox, error) {
-	req.Topic, req.Group, req.Revision = q.topic.ID, q.name, q.f.revision()
+	req.Topic = q.topic.ID
+	req.Group = q.name
+	req.Revision = q.f.revision()
 	in := &inbox{}
 	m, err := q.f.leader.Join(soon(q.f.t), &req, in)
 	return m, in, err

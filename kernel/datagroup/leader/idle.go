@@ -103,7 +103,8 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	if spec == nil || g.addr.IsPrivate() || l.host.onIdle == nil {
 		return at, 0
 	}
-	if why = g.closedFor(); why != 0 {
+	why = g.closedFor()
+	if why != 0 {
 		return g.retryAt, why
 	}
 	limits, _ := l.store.Limits(g.id)
@@ -111,7 +112,8 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	if limits.Expires != g.expires || g.held && !held {
 		g.lastUse = l.host.cfg.Now()
 	}
-	if g.expires, g.held = limits.Expires, held; g.active+g.joining > 0 {
+	g.expires, g.held = limits.Expires, held
+	if g.active+g.joining > 0 {
 		return at, 0
 	}
 	consider := func(t time.Time, reason Reason) {

@@ -94,7 +94,8 @@ func TestAutoDelete(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := newFixture(t)
-			if f.alone = tc.alone; f.alone {
+			f.alone = tc.alone
+			if f.alone {
 				f.failOver(f.revision())
 			}
 			q := f.declare("q", kernel.Queue{AutoDelete: true})
@@ -115,7 +116,9 @@ func TestAutoDelete(t *testing.T) {
 func TestAutomaticGroups(t *testing.T) {
 	f := newFixture(t)
 	q := f.declare("q", kernel.Queue{})
-	held, unjoined, left := q.sibling("held"), q.sibling("unjoined"), q.sibling("left")
+	held := q.sibling("held")
+	unjoined := q.sibling("unjoined")
+	left := q.sibling("left")
 	holder := catalog.PutHolder{Topic: q.topic.ID, Group: "held", Holder: "client"}
 	f.apply(held.put(catalog.ShareGroup{Auto: true}), holder, unjoined.put(catalog.ShareGroup{Auto: true}), left.put(catalog.ShareGroup{Auto: true}))
 

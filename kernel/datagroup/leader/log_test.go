@@ -174,7 +174,8 @@ func testFetchWaits(t *testing.T, f *fixture, fetch fetchFunc) {
 	ctx, cancel := context.WithCancel(t.Context())
 	r, done = read(1, time.Hour, ctx)
 	cancel()
-	if must(t, end(done)); r.Parts[0].Records != 0 {
+	must(t, end(done))
+	if r.Parts[0].Records != 0 {
 		t.Errorf("canceled: %+v", r.Parts)
 	}
 }
@@ -195,7 +196,8 @@ func TestFetchRechecksPermission(t *testing.T) {
 			return bytes
 		}
 		fetch(soon(t), r)
-		if wantCode(t, r.Parts[0].Err, kernel.CodeAccessRefused); len(r.Data) > 0 {
+		wantCode(t, r.Parts[0].Err, kernel.CodeAccessRefused)
+		if len(r.Data) > 0 {
 			t.Errorf("fetched %d bytes, want none", len(r.Data))
 		}
 	})

@@ -79,7 +79,8 @@ func (l *Leader) request(id kernel.TopicID) *comparison {
 	c := l.pending[id]
 	if c == nil {
 		c = &comparison{done: make(chan struct{})}
-		if l.pending[id] = c; l.running[id] == nil {
+		l.pending[id] = c
+		if l.running[id] == nil {
 			go l.reconcile(id)
 		}
 	}
@@ -123,7 +124,8 @@ func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 		}
 		l.generation.Add(1)
 		c := l.request(id)
-		if c.all = c.all || all; !c.all {
+		c.all = c.all || all
+		if !c.all {
 			c.groups = append(c.groups, group)
 		}
 	}
@@ -223,8 +225,12 @@ func (l *Leader) reconcile(id kernel.TopicID) {
 func (l *Leader) apply(id kernel.TopicID, c *comparison) error {
 	for {
 		state := l.host.cfg.View.State()
-		c.batch, c.needs, c.dropped, c.changed = l.store.NewBatch(l.term), 0, nil, nil
-		if l.compareTopic(state, id, c); c.needs <= state.Revision() || c.current {
+		c.batch = l.store.NewBatch(l.term)
+		c.needs = 0
+		c.dropped = nil
+		c.changed = nil
+		l.compareTopic(state, id, c)
+		if c.needs <= state.Revision() || c.current {
 			return c.batch.Commit(l.ctx)
 		}
 		if err := l.catchUp(c); err != nil {
@@ -271,7 +277,8 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 	if c.err == nil {
 		return
 	}
-	if l.failed[id] = true; l.pending[id] != nil {
+	l.failed[id] = true
+	if l.pending[id] != nil {
 		l.request(id) // its waiters rely on the failed changes too
 	}
 	if l.ctx.Err() != nil {

@@ -95,7 +95,8 @@ func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kerne
 	if g.readers == nil {
 		g.readers = make(map[*replayReader]struct{})
 	}
-	if g.readers[r] = struct{}{}; r.stream {
+	g.readers[r] = struct{}{}
+	if r.stream {
 		g.stream.consumers.Add(1)
 	}
 	l.mu.Unlock()
@@ -222,7 +223,8 @@ func (r *replayReader) run() {
 		}
 		r.l.mu.Lock()
 		defer r.l.mu.Unlock()
-		if delete(r.g.readers, r); r.stream {
+		delete(r.g.readers, r)
+		if r.stream {
 			r.g.stream.consumers.Add(-1)
 		}
 	}()

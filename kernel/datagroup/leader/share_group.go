@@ -101,7 +101,9 @@ func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
 	if g == nil {
 		g = &shareGroup{id: info.ID, topic: topic, addr: info.Spec.Address, created: info.Revision, dropped: make(chan struct{})}
 		now := l.host.cfg.Now()
-		g.marks, g.lastUse, g.joinBy = info.Marks, now, now.Add(l.host.cfg.RejoinWait)
+		g.marks = info.Marks
+		g.lastUse = now
+		g.joinBy = now.Add(l.host.cfg.RejoinWait)
 		if info.Revision <= l.inherited || info.Marks&markConsumed != 0 {
 			g.rejoinBy = l.rejoinBy
 		}

@@ -14,7 +14,8 @@ type choosy struct {
 }
 
 func (c *choosy) Admit(records, bytes int) bool {
-	if c.asked++; c.asked == 1 {
+	c.asked++
+	if c.asked == 1 {
 		return true
 	}
 	c.m.Credit(-1) // revoke the last of 3 credits; the first batch used two

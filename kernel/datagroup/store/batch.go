@@ -61,7 +61,8 @@ func (b *Batch) CreateGroup(spec ShareGroupSpec, revision uint64) {
 		b.err = err
 		return
 	}
-	if b.add(body, changedTopics(&spec)...); spec.Limits != nil {
+	b.add(body, changedTopics(&spec)...)
+	if spec.Limits != nil {
 		b.limited = append(b.limited, spec.Topic)
 	}
 }

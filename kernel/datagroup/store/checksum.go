@@ -45,7 +45,9 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	p, m := part.p, rep.fsm
 	windows := make(chan uint64, 1)
 	m.Lock()
-	c.Index, c.Start, c.End = m.Index(), p.Log.Start(), p.Log.End()
+	c.Index = m.Index()
+	c.Start = p.Log.Start()
+	c.End = p.Log.End()
 	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.state.shares, p) })
 	m.Unlock()
 	if !asked {

@@ -176,7 +176,9 @@ func (c *churn) resolve() {
 			return // the next check determines the outcome
 		}
 	}
-	c.now, c.then, c.entry = c.then, nil, nil
+	c.now = c.then
+	c.then = nil
+	c.entry = nil
 }
 
 // check verifies that the FSM has the state from before or after the in-flight entry.

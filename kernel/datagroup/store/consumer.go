@@ -109,7 +109,9 @@ func (a *ack) continues(o kernel.Outcome, partition int32, first int64) bool {
 func (m *Consumer) fetch() (credit int, acks []ack, qos2Requests []qos2Request) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	credit, acks, qos2Requests = m.credit, m.acks, m.qos2Requests
+	credit = m.credit
+	acks = m.acks
+	qos2Requests = m.qos2Requests
 	m.qos2Requests = nil
 	m.acks, m.spare = m.spare[:0], m.acks
 	m.credit, m.queued = 0, false
@@ -265,11 +267,13 @@ func (s *shard) joinPrefetch(m *Consumer, pool *kernel.SharedPrefetch) {
 // served yields to the others.
 func (s *shard) credited(m *Consumer, credit int) {
 	sh := m.share
-	if m.remaining += credit; m.remaining < 0 {
+	m.remaining += credit
+	if m.remaining < 0 {
 		m.addDebt(-m.remaining)
 		m.remaining = 0
 	}
-	if s.queue(sh); !sh.queued {
+	s.queue(sh)
+	if !sh.queued {
 		m.units.Forget(m)
 	}
 }
@@ -293,7 +297,8 @@ func (s *shard) lend(sh *shareGroup) {
 		m.got, m.canceled = 0, 0
 		want := min(m.remaining, each)
 		if sh.policy.SingleActive {
-			if want = 0; sh.group.Active() == m.id {
+			want = 0
+			if sh.group.Active() == m.id {
 				want = min(m.remaining, ready)
 			}
 		}

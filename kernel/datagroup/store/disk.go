@@ -35,7 +35,9 @@ const diskCheckBytes = 8 << 20
 
 // open begins to watch the volume of an existing directory. floor is in bytes.
 func (d *disk) open(cfg Config, dir string, floor int64) {
-	d.logger, d.floor, d.notify = cfg.Logger, floor, cfg.OnDisk
+	d.logger = cfg.Logger
+	d.floor = floor
+	d.notify = cfg.OnDisk
 	d.free = func() (int64, error) { return cfg.FS.Free(dir) }
 	if size, err := cfg.FS.Capacity(dir); err == nil {
 		d.floor = min(floor, size/4)

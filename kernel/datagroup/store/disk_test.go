@@ -226,7 +226,9 @@ func TestWALPreallocationFails(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
-	set, a, count := g.Targets(parts...), newAnswers(), uint64(0)
+	set := g.Targets(parts...)
+	a := newAnswers()
+	count := uint64(0)
 	for {
 		err := g.Append(set, &kernel.Record{Value: make([]byte, 64<<10)}, a, count)
 		if err != nil {
@@ -289,7 +291,8 @@ func TestDiskAlarmAndRejectionAreAtomic(t *testing.T) {
 		runtime.Gosched()
 		told.Store(true)
 	}
-	if d.check(); !<-refused {
+	d.check()
+	if !<-refused {
 		t.Error("publish was accepted, or rejected before the alarm was raised")
 	}
 }

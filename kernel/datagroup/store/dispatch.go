@@ -24,7 +24,8 @@ func (s *shard) deliver(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now 
 			s.cancelDelivery(sh, m, runs, now)
 			return
 		}
-		if runs = s.cancelWithdrawn(sh, m, runs, now); len(runs) == 0 {
+		runs = s.cancelWithdrawn(sh, m, runs, now)
+		if len(runs) == 0 {
 			return
 		}
 		var part []sharegroup.Run
@@ -86,7 +87,8 @@ func (s *shard) cancelWithdrawn(sh *shareGroup, m *Consumer, runs []sharegroup.R
 		back.First = max(r.First, r.Last-int64(n)+1)
 		n -= back.Len()
 		s.settleRuns(sh, m, []sharegroup.Run{back}, sharegroup.Release, now)
-		if r.Last = back.First - 1; r.Last < r.First {
+		r.Last = back.First - 1
+		if r.Last < r.First {
 			runs = runs[:len(runs)-1]
 		}
 	}
@@ -171,7 +173,8 @@ func (s *shard) readRun(sh *shareGroup, m *Consumer, r sharegroup.Run, limit *in
 	for next <= r.Last && *limit > 0 {
 		v, err := w.cursor.Next()
 		if err != nil {
-			if next = s.unreadable(sh, m, w, next, r.Last, err, now); next <= r.Last {
+			next = s.unreadable(sh, m, w, next, r.Last, err, now)
+			if next <= r.Last {
 				w.cursor.SeekTo(next)
 			}
 			continue
@@ -343,7 +346,8 @@ func (s *shard) lowerMarks() {
 	for _, sh := range list {
 		sh.watched = false
 		for _, w := range sh.windows {
-			if w.Decay(now); w.Ahead() {
+			w.Decay(now)
+			if w.Ahead() {
 				s.watch(sh)
 				s.touch(sh)
 			}

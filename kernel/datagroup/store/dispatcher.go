@@ -66,7 +66,8 @@ func (d *dispatcher) Post() {
 	for i, list := range d.events {
 		d.shards[i].post(list)
 		clear(list)
-		if d.events[i] = list[:0]; cap(list) > maxEvents {
+		d.events[i] = list[:0]
+		if cap(list) > maxEvents {
 			d.events[i] = nil
 		}
 	}
@@ -84,7 +85,9 @@ func (s *shard) handle(e *event) {
 		e.call()
 		return
 	}
-	t, p, sh := topicOf(e.Topic), partitionOf(e.Partition), shareGroupOf(e.Group)
+	t := topicOf(e.Topic)
+	p := partitionOf(e.Partition)
+	sh := shareGroupOf(e.Group)
 	switch e.Kind {
 	case fsm.EventExtended:
 		p.announced = e.End

@@ -221,7 +221,9 @@ func (s *shard) acknowledge(m *Consumer, acks []kernel.Ack) (settled int, commit
 	if err := s.checkConsumer(m); err != nil {
 		return 0, nil, err
 	}
-	sh, now, changed := m.share, s.clock.mono(), false
+	sh := m.share
+	now := s.clock.mono()
+	changed := false
 	for i := range acks {
 		a := &acks[i]
 		w := sh.window(a.Partition)

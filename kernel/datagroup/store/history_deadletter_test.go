@@ -13,7 +13,10 @@ const simLimited = 3
 
 func simLimits() *kernel.Limits {
 	l := kernel.NoLimits()
-	l.MessageTTL, l.MaxLength, l.DeliveryLimit, l.DeadLetter = time.Second, 6, 2, true
+	l.MessageTTL = time.Second
+	l.MaxLength = 6
+	l.DeliveryLimit = 2
+	l.DeadLetter = true
 	l.MaxPriority = 2
 	return &l
 }

@@ -117,7 +117,9 @@ func (p *pinsim) publish(n int) {
 	case u.state == simFree:
 		p.count++
 		p.token++
-		u.state, u.count, u.token = simBegun, p.count, p.token
+		u.state = simBegun
+		u.count = p.count
+		u.token = p.token
 	case u.state == simIn && p.h.rng.Intn(2) == 0:
 		u.state = simEnding
 		if postUpdate(g, simPublisher, 0, SessionUpdate{Release: []uint16{uint16(n)}}, &simRelease{p, n, u.count}) != nil {

@@ -425,7 +425,9 @@ func (h *history) crash() {
 	}
 	h.model.crash()
 	h.qos2Requests.crash()
-	h.disk, h.g, h.subs = h.left, nil, nil
+	h.disk = h.left
+	h.g = nil
+	h.subs = nil
 	h.note(-1, h.life)
 }
 

@@ -118,7 +118,8 @@ func (h *idHistory) shorten() {
 	m := h.models[i]
 	m.keep -= h.rng.Int63n(m.keep/4 + 2)
 	r := kernel.Retention{Dedup: time.Duration(m.keep) * time.Millisecond}
-	if m.keep = max(m.keep, 0); m.keep == 0 {
+	m.keep = max(m.keep, 0)
+	if m.keep == 0 {
 		r.Dedup = -1
 	}
 	h.entry(entry.AppendCommandSection(nil, fsm.SetRetentionCommand(topicN(byte(i+1)), r, h.index)))

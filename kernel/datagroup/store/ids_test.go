@@ -238,7 +238,9 @@ func TestDedupFullQueue(t *testing.T) {
 	g := n.open()
 	defer func() { n.close(g) }()
 	part, _ := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) {
-		l.MaxLength, l.Overflow, l.DeadLetter = 2, kernel.RejectPublishDeadLetter, true
+		l.MaxLength = 2
+		l.Overflow = kernel.RejectPublishDeadLetter
+		l.DeadLetter = true
 	}))
 	others, _ := queue(t, g, 2, 1, kernel.RetainDay)
 	only, all := g.Targets(part), g.Targets(part, others[0])

@@ -46,7 +46,9 @@ type compactor struct {
 
 // step proposes at most one compaction step, and a flush if one is due.
 func (c *compactor) step(ctx context.Context) {
-	g, s, now := c.g, c.g.snapshots, c.g.clock.mono()
+	g := c.g
+	s := c.g.snapshots
+	now := c.g.clock.mono()
 	if g.leading.Load() == 0 || s.Full() {
 		return
 	}
@@ -68,7 +70,8 @@ func (c *compactor) step(ctx context.Context) {
 		c.logPause(now, "a segment file is missing")
 	}
 	started := cmp.Or(c.burstStart, now)
-	if c.burstStart = 0; now-started > int64(compactBurst) {
+	c.burstStart = 0
+	if now-started > int64(compactBurst) {
 		return
 	}
 	for _, p := range list {
@@ -133,7 +136,8 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 	if _, err := result(ctx, applied); err != nil {
 		g.snapshots.ReleaseMerge()
 	}
-	if c.next = p.ID; !due.More { // the steps of a pass share its key map
+	c.next = p.ID
+	if !due.More { // the steps of a pass share its key map
 		c.next++
 	}
 	return true

@@ -148,7 +148,8 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 		}
 	}
 	value, err := g.Get([]byte("k"))
-	if must(t, err); string(value) != "3" {
+	must(t, err)
+	if string(value) != "3" {
 		t.Errorf("Get(k) = %q, want 3", value)
 	}
 

@@ -25,7 +25,9 @@ func TestAppendWithKV(t *testing.T) {
 			told = append(told, write{index, string(e.Value)})
 		}
 	}
-	set, a, key := g.Targets(parts[0]), newAnswers(), []byte("k")
+	set := g.Targets(parts[0])
+	a := newAnswers()
+	key := []byte("k")
 	const count = 100
 	entries := g.metrics.Entries.Load()
 	for i := range uint64(count) {

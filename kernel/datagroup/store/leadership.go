@@ -166,7 +166,8 @@ func (rep *Replica) HasLease() bool {
 func (rep *Replica) PauseDelivery(paused bool) {
 	for _, s := range rep.shards {
 		s.call(func() {
-			if s.paused = paused && s.term != 0; s.paused {
+			s.paused = paused && s.term != 0
+			if s.paused {
 				s.markExactly()
 			}
 		})

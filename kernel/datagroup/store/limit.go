@@ -87,7 +87,8 @@ func (s *shard) updateEnforcement(sh *shareGroup) {
 	if need == sh.enforced {
 		return
 	}
-	if sh.enforced = need; need {
+	sh.enforced = need
+	if need {
 		s.activate(sh)
 		s.subscribe(sh)
 		s.queue(sh)

@@ -344,7 +344,8 @@ func (c *cemetery) wait(t testing.TB, want ...string) {
 	if !comesTrue(func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if got = slices.Clone(c.letters); c.stopped {
+		got = slices.Clone(c.letters)
+		if c.stopped {
 			got = slices.Compact(got)
 		}
 		return slices.Equal(got, want)
@@ -360,7 +361,11 @@ func TestDeadLetters(t *testing.T) {
 	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), OnDeadLetters: c.onDeadLetters})
 	must(t, err)
 	t.Cleanup(g.Close)
-	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength, l.DeadLetter, l.DeliveryLimit = 2, true, 0 }))
+	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) {
+		l.MaxLength = 2
+		l.DeadLetter = true
+		l.DeliveryLimit = 0
+	}))
 	publish(t, g, g.Targets(part), 0, 3)
 	c.wait(t, "0 maxlen")
 	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
@@ -375,7 +380,9 @@ func TestDeadLetters(t *testing.T) {
 	publish(t, g, g.Targets(part), 3, 4)
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit", "3 expired")
 	must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) {
-		l.MaxLength, l.Overflow, l.DeadLetter = 0, kernel.RejectPublishDeadLetter, true
+		l.MaxLength = 0
+		l.Overflow = kernel.RejectPublishDeadLetter
+		l.DeadLetter = true
 	}), 3))
 	if res := publish(t, g, g.Targets(part), 4, 5); !IsQueueFull(res[4].Err) {
 		t.Fatalf("publish = %v, want queue full", res[4].Err)

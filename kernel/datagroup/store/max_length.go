@@ -369,7 +369,8 @@ func (w *window) over(bytes int64) (n int64) {
 	for sp := range w.Available() {
 		for off := sp.First; off <= sp.Last; off++ {
 			n++
-			if bytes -= z.size(off, off); bytes <= 0 {
+			bytes -= z.size(off, off)
+			if bytes <= 0 {
 				return n
 			}
 		}

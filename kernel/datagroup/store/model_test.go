@@ -62,7 +62,9 @@ type groupModel struct {
 }
 
 func (m *model) init(h *history) {
-	m.h, m.sent, m.content = h, make(map[uint64]*sent), make(map[place]uint64)
+	m.h = h
+	m.sent = make(map[uint64]*sent)
+	m.content = make(map[place]uint64)
 	m.known = make(map[PartitionID]int64)
 	m.puts, m.sequences = make(map[byte][]*put), make(map[PartitionID]int32)
 }

@@ -17,7 +17,8 @@ func TestMarkIfEmpty(t *testing.T) {
 		var ends []fsm.PartitionEnd
 		empty := false
 		look := func() { sh.topic.shard.call(func() { ends, empty = sh.emptyAt() }) }
-		if look(); !empty || len(ends) != 2 {
+		look()
+		if !empty || len(ends) != 2 {
 			t.Fatalf("emptyAt = %v, %v, want 2 end offsets and true", ends, empty)
 		}
 		publish(t, g, g.Targets(parts[1]), 0, 1)

@@ -52,7 +52,9 @@ func (p *Partition) CheckCorrupt(offset int64) (d CorruptRange, ok bool) {
 	if err == nil {
 		return d, false
 	}
-	d.First, d.Alone, d.Permanent = offset, p.p.Log.SoleReplica() || p.puller().Lost(err), isPermanent(err)
+	d.First = offset
+	d.Alone = p.p.Log.SoleReplica() || p.puller().Lost(err)
+	d.Permanent = isPermanent(err)
 	d.Last, ok = badEnd(err, offset)
 	return d, ok
 }
@@ -69,7 +71,8 @@ func (p *Partition) translate(err error) error {
 	case errors.Is(err, log.ErrOutOfRange):
 		code = kernel.CodeOutOfRange
 	case errors.Is(err, log.ErrDropped):
-		if code = kernel.CodeDropped; p.p.Replaced.Load() {
+		code = kernel.CodeDropped
+		if p.p.Replaced.Load() {
 			code = kernel.CodeUnavailable // the caller must look it up again
 		}
 	case errors.Is(err, log.ErrCorrupt):

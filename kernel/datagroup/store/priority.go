@@ -41,7 +41,8 @@ func (sh *shareGroup) levelOf(v *record.View) int {
 // parsePriority parses a decimal number from 0 to 255. Anything else is priority 0.
 func parsePriority(value []byte) (n int) {
 	for _, c := range value {
-		if n = n*10 + int(c-'0'); c < '0' || c > '9' || n > math.MaxUint8 {
+		n = n*10 + int(c-'0')
+		if c < '0' || c > '9' || n > math.MaxUint8 {
 			return 0
 		}
 	}

@@ -137,7 +137,10 @@ func (d *pendingEntry) empty() bool {
 
 // open adds a batch for a set.
 func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
-	b.set, b.targets, b.pendingEntry, b.index = set, set.parts, d, int32(len(d.batches))
+	b.set = set
+	b.targets = set.parts
+	b.pendingEntry = d
+	b.index = int32(len(d.batches))
 	b.builder.Reset()
 	b.builder.SetAttributes(record.AttrBrokerEncoded)
 	b.attributes = 0

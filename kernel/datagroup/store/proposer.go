@@ -277,7 +277,9 @@ func (p *proposer) take() *pendingEntry {
 	}
 	p.counter++
 	f := d.proposal
-	f.counter, f.term, f.proposedAt = p.counter, p.term, p.clock.mono()
+	f.counter = p.counter
+	f.term = p.term
+	f.proposedAt = p.clock.mono()
 	f.settles = append(f.settles, d.settles...)
 	p.proposals = append(p.proposals, f)
 	p.running++
@@ -608,8 +610,11 @@ func (p *proposer) recycle(d *pendingEntry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, b := range d.batches {
-		b.set, b.pendingEntry, b.targets = nil, nil, nil
-		if b.kept = max(b.builder.Size(), cap(b.raw)); p.kept+b.kept <= keepBatches {
+		b.set = nil
+		b.pendingEntry = nil
+		b.targets = nil
+		b.kept = max(b.builder.Size(), cap(b.raw))
+		if p.kept+b.kept <= keepBatches {
 			p.kept += b.kept
 			p.batches = append(p.batches, b)
 		}

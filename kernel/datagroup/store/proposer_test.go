@@ -406,7 +406,9 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 			g := n.open()
 			defer func() { n.close(g) }()
 			full, _ := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) {
-				l.MaxLength, l.Overflow, l.DeadLetter = 2, kernel.RejectPublishDeadLetter, true
+				l.MaxLength = 2
+				l.Overflow = kernel.RejectPublishDeadLetter
+				l.DeadLetter = true
 			}))
 			others, other := queue(t, g, 2, 1, kernel.RetainDay)
 			set := g.Targets(full, others[0])

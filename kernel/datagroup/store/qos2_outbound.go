@@ -355,7 +355,8 @@ func (s *shard) onAbandoned(sh *shareGroup, at kernel.RecordID, o *abandonedDeli
 		return
 	}
 	served := sh.group != nil
-	if s.updateEnforcement(sh); served {
+	s.updateEnforcement(sh)
+	if served {
 		s.rejectAbandoned(sh, at, o)
 	}
 	s.queue(sh)

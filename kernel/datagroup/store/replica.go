@@ -68,7 +68,9 @@ func newGroup(cfg Config) *Replica {
 	for i := range cfg.Shards {
 		s := newShard(i, g.clock, g.prop, &g.metrics)
 		s.budget = &g.budget
-		s.log, s.deadLetters, s.discards = cfg.Logger, g.deadLetters, cfg.Discards
+		s.log = cfg.Logger
+		s.deadLetters = g.deadLetters
+		s.discards = cfg.Discards
 		g.shards = append(g.shards, s)
 	}
 	g.fsm = fsm.New(fsm.Config{
@@ -308,7 +310,8 @@ func (rep *Replica) Count(id ShareGroupID) (ready, held int64, consumers int) {
 	s.call(func() { // earlier acks are processed first
 		if !sh.gone {
 			sh.extend()
-			if s.touch(sh); sh.enforced {
+			s.touch(sh)
+			if sh.enforced {
 				s.enforceLimits(sh)
 			}
 			sh.publish()

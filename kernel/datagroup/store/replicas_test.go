@@ -187,7 +187,8 @@ func (c *cluster) sameState(nodes ...int) {
 		c.waitApplied(nodes...)
 		want = fmt.Sprintf("%+v", sums(nodes[0]))
 		for _, i := range nodes[1:] {
-			if got = fmt.Sprintf("%+v", sums(i)); got != want {
+			got = fmt.Sprintf("%+v", sums(i))
+			if got != want {
 				return false
 			}
 		}

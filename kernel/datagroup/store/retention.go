@@ -108,7 +108,8 @@ func (s *shard) sweep() {
 		if len(p.topic.state.parts) > 0 { // else it was dropped, with the groups that held it back
 			s.trim(p, s.deletable(p))
 		}
-		if p.trim.queued = p.trim.asked > p.Log.Start() && len(p.topic.state.parts) > 0; p.trim.queued {
+		p.trim.queued = p.trim.asked > p.Log.Start() && len(p.topic.state.parts) > 0
+		if p.trim.queued {
 			kept = append(kept, p)
 		}
 	}
@@ -129,7 +130,8 @@ func (s *shard) sweep() {
 				continue
 			}
 			start := s.deletable(p)
-			if s.trim(p, start); count {
+			s.trim(p, start)
+			if count {
 				_, owned := s.floors(p)
 				usage.add(p, max(start, p.trim.asked), owned)
 			}
@@ -224,7 +226,8 @@ const (
 // open derives the default budget from the size of the volume.
 func (b *budget) open(cfg *Config, bytes int64) {
 	b.shared = cfg.Budget
-	if b.bytes = bytes; bytes > 0 {
+	b.bytes = bytes
+	if bytes > 0 {
 		return
 	}
 	b.bytes = budgetMost
@@ -313,7 +316,8 @@ func (c changes) begin(topics ...kernel.TopicID) {
 }
 
 func (c changes) end(id kernel.TopicID) {
-	if c[id]--; c[id] <= 0 {
+	c[id]--
+	if c[id] <= 0 {
 		delete(c, id)
 	}
 }

@@ -483,7 +483,8 @@ func TestMarkIfEmptyDuringRewind(t *testing.T) {
 func TestUnappliedTrimIsRecomputed(t *testing.T) {
 	g := newChanging(t, true)
 	g.sweep()
-	if g.applied++; len(g.log.entries) != g.applied {
+	g.applied++
+	if len(g.log.entries) != g.applied {
 		t.Fatal("no trim was proposed")
 	}
 	g.log.entries[g.applied-1].failed(raftgroup.ErrNotApplied)

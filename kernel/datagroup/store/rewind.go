@@ -112,7 +112,10 @@ func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved
 // onSeek updates a window after an applied seek.
 func (w *window) onSeek() {
 	w.seeks++
-	w.head, w.sizes, w.bad, w.reservedTo = headMemo{}, nil, nil, 0
+	w.head = headMemo{}
+	w.sizes = nil
+	w.bad = nil
+	w.reservedTo = 0
 }
 
 // staleDeliveries counts a consumer's unacked deliveries from before a rewind. If a
@@ -125,7 +128,8 @@ func (sh *shareGroup) markStale(w *window) {
 	at := kernel.RecordID{Partition: w.part.Index}
 	var held []int64
 	for id := range sh.consumers {
-		if held = w.HeldBy(held[:0], id); len(held) == 0 {
+		held = w.HeldBy(held[:0], id)
+		if len(held) == 0 {
 			continue
 		}
 		if sh.stale == nil {
@@ -163,15 +167,18 @@ func (g staleDeliveries) filterAcks(a *ack, rest func(*ack)) {
 	}
 	part := *a
 	for _, at.Offset = range gone {
-		if g[at]--; g[at] == 0 {
+		g[at]--
+		if g[at] == 0 {
 			delete(g, at)
 		}
-		if part.last = at.Offset - 1; part.first <= part.last {
+		part.last = at.Offset - 1
+		if part.first <= part.last {
 			rest(&part)
 		}
 		part.first = at.Offset + 1
 	}
-	if part.last = a.last; part.first <= part.last {
+	part.last = a.last
+	if part.first <= part.last {
 		rest(&part)
 	}
 }

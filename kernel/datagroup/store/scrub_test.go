@@ -86,7 +86,9 @@ func TestScrubRetriesReads(t *testing.T) {
 // TestScrubStops checks that Close interrupts a scrub pass.
 func TestScrubStops(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.FlushBytes, n.limits.ScrubEvery, n.limits.ScrubRate = 8<<10, time.Millisecond, 1
+	n.limits.FlushBytes = 8 << 10
+	n.limits.ScrubEvery = time.Millisecond
+	n.limits.ScrubRate = 1
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	fillSegments(t, g, g.Targets(parts...), 2)

@@ -115,7 +115,8 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	m := join(t, late, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1000)
 	waitFor(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
-	if _, _, _ = late.Count(id); len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
+	_, _, _ = late.Count(id)
+	if len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
 		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
 	c.source.set(func() { c.source.block = false })

@@ -46,7 +46,8 @@ func (s *shard) updateOrder(sh *shareGroup) {
 	switch o := sh.order.session; {
 	case consumers > 0 && o == nil:
 		name := addr.Tenant + "\x00" + addr.Group
-		if o = s.sessions[name]; o == nil {
+		o = s.sessions[name]
+		if o == nil {
 			o = &sessionOrder{name: name}
 			s.sessions[name] = o
 		}
@@ -59,7 +60,8 @@ func (s *shard) updateOrder(sh *shareGroup) {
 			o.changed = slices.DeleteFunc(o.changed, func(other *shareGroup) bool { return other == sh })
 		}
 		sh.order = orderState{}
-		if o.groups--; o.groups == 0 {
+		o.groups--
+		if o.groups == 0 {
 			delete(s.sessions, o.name)
 		} else if len(o.ready) > 0 { // it may have waited for sh
 			s.queue(o.ready[0])

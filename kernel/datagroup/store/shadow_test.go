@@ -90,7 +90,9 @@ func digestOf(g *Replica) (d digest, err error) {
 	for _, s := range g.shards {
 		all = append(all, s.durable())
 	}
-	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.Snapshot().AppendTo(nil)), xxhash.Sum64(snapshot.AppendWindows(nil, all)), g.kv.Sum()
+	d.tables = xxhash.Sum64(g.fsm.Snapshot().AppendTo(nil))
+	d.windows = xxhash.Sum64(snapshot.AppendWindows(nil, all))
+	d.keys = g.kv.Sum()
 	sum := xxhash.New()
 	for _, id := range g.partitionIDs() {
 		p := g.partition(id).Log
@@ -158,7 +160,9 @@ func (s *shadow) open() {
 	}
 	g.prop.log, g.snapshots.Raft = s, s
 	g.deadLetters.onDeadLetters = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
-	s.g, s.store, s.base = g, store, meta.Index
+	s.g = g
+	s.store = store
+	s.base = meta.Index
 	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
 }
 
@@ -393,7 +397,10 @@ func TestReplicasAreEqual(t *testing.T) {
 			t.Fatalf("TRIVIUM_SEED=%d: replicas have different segments: %v and %v", seed, one, two)
 		}
 		full += a.full + b.full
-		sent, pulls, digests, merges = sent+b.sent, pulls+b.pulls, digests+len(h.record.digests), merges+b.g.metrics.Merges.Load()
+		sent = sent + b.sent
+		pulls = pulls + b.pulls
+		digests = digests + len(h.record.digests)
+		merges = merges + b.g.metrics.Merges.Load()
 		for _, s := range []*shadow{a, b} {
 			must(t, errors.Join(s.g.fsm.Log().Close(), s.wal.Close()))
 		}

@@ -505,10 +505,15 @@ func (s *shard) dropShare(sh *shareGroup) {
 	s.countDeleted(sh)
 	s.endConsumers(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.Address().Group, "the queue or group was deleted"))
 	sh.gone = true
-	sh.windows, sh.group, sh.deadLetters, sh.deadLetterBatch = nil, nil, nil, nil
+	sh.windows = nil
+	sh.group = nil
+	sh.deadLetters = nil
+	sh.deadLetterBatch = nil
 	sh.heldDeadLetters = nil
 	sh.notifyDeadLettersDone()
-	sh.sessionHolders, sh.bound, sh.abandoned = nil, nil, nil
+	sh.sessionHolders = nil
+	sh.bound = nil
+	sh.abandoned = nil
 	l := &sh.topic.state
 	l.shares = removeShare(l.shares, sh)
 	s.floorsMoved(sh.topic)
@@ -533,7 +538,9 @@ func (s *shard) endConsumers(sh *shareGroup, reason error) {
 	for _, a := range sh.parked {
 		a.done <- reason
 	}
-	sh.consumers, sh.stale, sh.parked = nil, nil, nil
+	sh.consumers = nil
+	sh.stale = nil
+	sh.parked = nil
 	s.updateOrder(sh)
 	s.unguard(sh)
 	s.dues.remove(sh)
@@ -598,7 +605,9 @@ func (s *shard) stepDown(reason error) {
 	if s.electionsDeferred {
 		s.deferElections(false)
 	}
-	s.section, s.urgent, s.cuts = s.section[:0], false, s.cuts[:0]
+	s.section = s.section[:0]
+	s.urgent = false
+	s.cuts = s.cuts[:0]
 	s.clearTrimQueue()
 	s.commitQoS2() // fails, which notifies the waiters
 	for _, t := range s.topics {
@@ -611,7 +620,10 @@ func (s *shard) stepDown(reason error) {
 				sh.group.Unlead(w.part.Index)
 				w.reservedTo = 0
 			}
-			sh.group, sh.deadLetters, sh.deadLetterBatch, sh.sessionHolders = nil, nil, nil, nil
+			sh.group = nil
+			sh.deadLetters = nil
+			sh.deadLetterBatch = nil
+			sh.sessionHolders = nil
 			sh.heldDeadLetters = nil
 			sh.deadLetterBytes = 0
 			sh.notifyDeadLettersDone()

@@ -81,7 +81,8 @@ func TestTTLCountsFromAppend(t *testing.T) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }))
 		after := func(d time.Duration, want int64) {
 			t.Helper()
-			if elapsed.Add(int64(d)); restart {
+			elapsed.Add(int64(d))
+			if restart {
 				n.close(g)
 				g = n.open()
 			}

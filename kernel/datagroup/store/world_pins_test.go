@@ -40,7 +40,9 @@ type wlink struct {
 
 func (p *wpinner) leave() {
 	l, life := p.link, p.life
-	p.link, p.wait, p.life = nil, nil, nil
+	p.link = nil
+	p.wait = nil
+	p.life = nil
 	for at, c := range p.g.held {
 		if c == client(p) {
 			delete(p.g.held, at)

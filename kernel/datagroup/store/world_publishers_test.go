@@ -57,7 +57,8 @@ func (a *attempt) begin(err error) {
 		return
 	}
 	a.answered, a.refused = true, true
-	if a.t.w.seen.refused++; a.then != nil {
+	a.t.w.seen.refused++
+	if a.then != nil {
 		a.then(kernel.Result{Offset: -1, Err: err})
 	}
 }
@@ -199,7 +200,11 @@ type wuse struct {
 	sent   bool // in this connection
 }
 
-func (p *wsession) leave() { p.life, p.synced, p.wait = nil, nil, nil }
+func (p *wsession) leave() {
+	p.life = nil
+	p.synced = nil
+	p.wait = nil
+}
 
 func (p *wsession) act() {
 	if p.sync() {
@@ -222,7 +227,8 @@ func (p *wsession) sync() bool {
 	}
 	select {
 	case res := <-p.wait:
-		if p.wait = nil; res.Err != nil {
+		p.wait = nil
+		if res.Err != nil {
 			p.leave()
 			return false
 		}
@@ -234,7 +240,8 @@ func (p *wsession) sync() bool {
 	for n := range p.uses {
 		u := &p.uses[n]
 		_, used := packetIDs[uint16(n)]
-		switch u.sent = false; {
+		u.sent = false
+		switch {
 		case u.s == nil:
 		case u.stored:
 			if !used {
@@ -242,7 +249,8 @@ func (p *wsession) sync() bool {
 			}
 		case used:
 			u.stored = true
-			if p.w.truth.confirm(u.s); !p.w.truth.tokens[u.s.token] {
+			p.w.truth.confirm(u.s)
+			if !p.w.truth.tokens[u.s.token] {
 				p.w.failf("packet ID %d is in use but its record %d is not committed", n, u.s.token)
 			}
 		}
@@ -269,7 +277,9 @@ func (p *wsession) use(n int) {
 	}
 	p.count++
 	u.count, u.sent = p.count, true
-	s, count, conn := u.s, u.count, p.wconn.count
+	s := u.s
+	count := u.count
+	conn := p.wconn.count
 	a := p.w.truth.try(s, p.life, conn, func(res kernel.Result) {
 		switch {
 		case res.Err == nil && u.count == count:

@@ -31,7 +31,9 @@ func runWorld(seed int64, keys *kv.Store, life uint32) (*world, error) {
 		w.failf("%s", w.net.Broken)
 	}
 	s := &w.seen
-	s.elections, s.truncations, s.transfers = w.net.Elections, w.net.Truncations, w.net.Transfers
+	s.elections = w.net.Elections
+	s.truncations = w.net.Truncations
+	s.transfers = w.net.Transfers
 	if w.err != nil {
 		return w, fmt.Errorf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %w", seed, w.err)
 	}

@@ -78,8 +78,14 @@ type wordlet struct {
 }
 
 func (t *truth) init(w *world) {
-	t.w, t.entries, t.tokens, t.tombed, t.content = w, map[uint64]uint64{}, map[uint64]bool{}, map[uint64]bool{}, map[place]uint64{}
-	t.byID, t.topics, t.starts = map[ShareGroupID]*wgroup{}, map[PartitionID]kernel.TopicID{}, map[PartitionID]int64{}
+	t.w = w
+	t.entries = map[uint64]uint64{}
+	t.tokens = map[uint64]bool{}
+	t.tombed = map[uint64]bool{}
+	t.content = map[place]uint64{}
+	t.byID = map[ShareGroupID]*wgroup{}
+	t.topics = map[PartitionID]kernel.TopicID{}
+	t.starts = map[PartitionID]int64{}
 }
 
 func (t *truth) addPart(id PartitionID, topic kernel.TopicID) {

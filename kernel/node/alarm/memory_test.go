@@ -104,7 +104,8 @@ func TestDiskAlarmBlocksOnlyForLeaders(t *testing.T) {
 		{"another leader is low", func() { a.SetLowLeader("2") }, true},
 		{"it has recovered", func() { a.SetLowLeader("") }, false},
 	} {
-		if step.do(); a.Load().Any() != step.blocks {
+		step.do()
+		if a.Load().Any() != step.blocks {
 			t.Errorf("%s: blocked = %v, want %v", step.name, !step.blocks, step.blocks)
 		}
 	}

@@ -59,7 +59,8 @@ type progress struct {
 }
 
 func (p *progress) add(bytes int) {
-	if p.done += int64(bytes); p.report != nil {
+	p.done += int64(bytes)
+	if p.report != nil {
 		p.report(min(p.done, p.total), p.total)
 	}
 }
@@ -176,7 +177,10 @@ func (b *job) run() error {
 			return err
 		}
 	}
-	b.report.Dir, b.report.Node, b.report.Begun, b.report.Took = b.order.Dir, m.Node, m.Begun, time.Since(began)
+	b.report.Dir = b.order.Dir
+	b.report.Node = m.Node
+	b.report.Begun = m.Begun
+	b.report.Took = time.Since(began)
 	b.report.Files, b.report.Corrupt = len(m.Files), m.Corrupt
 	return writeManifest(b.fs, b.order.Dir, m)
 }
@@ -343,7 +347,8 @@ func copyFrom(in io.Reader, out vfs.File, sum hash.Hash, p *progress, pace func(
 			if _, err := out.WriteAt(buf[:n], size); err != nil {
 				return size, err
 			}
-			if unsynced += n; unsynced >= backupSync {
+			unsynced += n
+			if unsynced >= backupSync {
 				if err := out.Sync(); err != nil {
 					return size, err
 				}
@@ -369,7 +374,8 @@ func (b *job) pace(bytes int) error {
 	if b.order.Rate == 0 {
 		return b.ctx.Err()
 	}
-	if b.read += int64(bytes); b.read < b.order.Rate/20 {
+	b.read += int64(bytes)
+	if b.read < b.order.Rate/20 {
 		return b.ctx.Err()
 	}
 	wait := time.NewTimer(time.Duration(float64(b.read) / float64(b.order.Rate) * float64(time.Second)))
@@ -430,7 +436,8 @@ func (b *job) tail(log *wal.Group, r replica) error {
 	}
 	err = r.entries(func(l *raft.Log) error {
 		logs = append(logs, l)
-		if size += len(l.Data); size < tailBatch {
+		size += len(l.Data)
+		if size < tailBatch {
 			return nil
 		}
 		return flush()

@@ -154,7 +154,8 @@ var errStream = errors.New("the backup stream of another node is invalid")
 func openRemote(stream io.ReadCloser) (*remoteReplica, error) {
 	r := &remoteReplica{stream: stream, r: bufio.NewReader(stream)}
 	err := r.next()
-	if r.head = r.part.GetHeader(); err == nil && r.head == nil {
+	r.head = r.part.GetHeader()
+	if err == nil && r.head == nil {
 		err = errStream
 	}
 	if err != nil {

@@ -86,7 +86,8 @@ func (c *cursor) check(kind byte, depth int) {
 		v := c.skip(tag)
 		if tag == 'A' || tag == 'F' {
 			inner := cursor{rest: v}
-			if inner.check(tag, depth+1); inner.err != nil {
+			inner.check(tag, depth+1)
+			if inner.err != nil {
 				c.err, c.rest = inner.err, nil
 			}
 		}

@@ -236,8 +236,10 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 		c.markAbsent(e.key)
 		return out
 	}
-	if e.at = e.group.next(); e.idle() && e.saving == nil {
-		if e.at = e.retryAt; !e.emptied && e.at.Before(e.expireAt) {
+	e.at = e.group.next()
+	if e.idle() && e.saving == nil {
+		e.at = e.retryAt
+		if !e.emptied && e.at.Before(e.expireAt) {
 			e.at = e.expireAt
 		}
 	}

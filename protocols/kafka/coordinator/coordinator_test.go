@@ -206,7 +206,9 @@ func TestGroupInvariants(t *testing.T) {
 }
 
 func checkGroup(t *rapid.T, g *group, unanswered, held int) {
-	size, waiting, leads := 0, 0, false
+	size := 0
+	waiting := 0
+	leads := false
 	for _, m := range g.members {
 		size += m.size()
 		if m.joining != nil {

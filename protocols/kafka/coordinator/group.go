@@ -140,7 +140,8 @@ func (g *group) leave(id, instance string, now time.Time) Error {
 	var m *member
 	var err Error
 	if instance != "" && id == "" {
-		if m = g.byInstance(instance); m == nil {
+		m = g.byInstance(instance)
+		if m == nil {
 			err = UnknownMember
 		}
 	} else {

@@ -98,7 +98,9 @@ func (c *client) join() {
 			c.id = j.Member
 		}
 		if j.Err == OK {
-			c.generation, c.protocol, c.leaderSeen = j.Generation, j.Protocol, j.Leader
+			c.generation = j.Generation
+			c.protocol = j.Protocol
+			c.leaderSeen = j.Leader
 		}
 	})
 	c.r.flush()
@@ -235,7 +237,9 @@ func TestInconsistentProtocols(t *testing.T) {
 
 func TestVoting(t *testing.T) {
 	r := newRig(t)
-	a, b, c := r.client("x", "y", "z"), r.client("y", "x"), r.client("y", "x")
+	a := r.client("x", "y", "z")
+	b := r.client("y", "x")
+	c := r.client("y", "x")
 	for _, m := range []*client{a, b, c} {
 		m.enter()
 	}
@@ -274,7 +278,9 @@ func TestThirdMemberRebalances(t *testing.T) {
 
 func TestMemberThatDoesNotRejoinIsRemoved(t *testing.T) {
 	r := newRig(t)
-	a, b, c := r.client("range"), r.client("range"), r.client("range")
+	a := r.client("range")
+	b := r.client("range")
+	c := r.client("range")
 	b.session = time.Hour // so that only the rebalance timeout can remove it
 	r.stabilize(a, b)
 	c.enter()

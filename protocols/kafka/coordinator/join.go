@@ -135,7 +135,9 @@ func (g *group) rejoin(m *member, q *Join, now time.Time, reply func(Joined)) {
 // update copies the member's protocols, timeouts and client details from q.
 func (g *group) update(m *member, q *Join) {
 	g.size -= m.size()
-	m.protocols, m.session, m.rebalance = q.Protocols, q.Session, q.Rebalance
+	m.protocols = q.Protocols
+	m.session = q.Session
+	m.rebalance = q.Rebalance
 	m.clientID, m.clientHost = q.ClientID, q.ClientHost
 	g.size += m.size()
 }

@@ -69,7 +69,9 @@ func decodeMetadata(b []byte) (*groupMetadata, error) {
 		return nil, fmt.Errorf("%w: unknown version %d", errBadMetadata, v)
 	}
 	m := &groupMetadata{generation: int32(r.number(maxRestored))}
-	m.protocolType, m.protocol, m.leader = r.text(maxText), r.text(maxText), r.text(maxText)
+	m.protocolType = r.text(maxText)
+	m.protocol = r.text(maxText)
+	m.leader = r.text(maxText)
 	const least = 8 // bytes of a member
 	for range r.number(uint64(len(r.b) / least)) {
 		m.members = append(m.members, r.member())
@@ -172,11 +174,16 @@ const generationGap = 1000
 // restore initializes a new group from metadata as Stable or Empty. Session timeouts start at
 // now.
 func (g *group) restore(m *groupMetadata, now time.Time) {
-	g.state, g.generation, g.gap = Stable, m.generation, generationGap
+	g.state = Stable
+	g.generation = m.generation
+	g.gap = generationGap
 	if len(m.members) == 0 {
 		g.state = Empty
 	}
-	g.protocolType, g.protocol, g.leader, g.members = m.protocolType, m.protocol, m.leader, m.members
+	g.protocolType = m.protocolType
+	g.protocol = m.protocol
+	g.leader = m.leader
+	g.members = m.members
 	for _, o := range g.members {
 		o.seen = now
 		g.size += o.size()

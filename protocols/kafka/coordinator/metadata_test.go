@@ -147,7 +147,8 @@ func TestGenerationsAreNotReused(t *testing.T) {
 func TestGenerationWrapsAround(t *testing.T) {
 	for _, last := range []int32{math.MaxInt32, math.MaxInt32 - 1, math.MaxInt32 - generationGap} {
 		g := &group{generation: last, gap: generationGap}
-		if g.advance(); g.generation <= 0 || g.gap != 0 {
+		g.advance()
+		if g.generation <= 0 || g.gap != 0 {
 			t.Errorf("after %d: %d", last, g.generation)
 		}
 	}
@@ -279,7 +280,10 @@ func FuzzMetadata(f *testing.F) {
 	limits := Limits{}
 	limits.defaults()
 	g := newGroup(&limits)
-	g.generation, g.protocolType, g.protocol, g.leader = 7, "consumer", "range", "m1"
+	g.generation = 7
+	g.protocolType = "consumer"
+	g.protocol = "range"
+	g.leader = "m1"
 	f.Add(g.appendMetadata(nil))
 	for i := range 3 {
 		g.members = append(g.members, &member{
@@ -306,7 +310,8 @@ func FuzzMetadata(f *testing.F) {
 		}
 		now := t0
 		for range 200 {
-			if now = now.Add(time.Hour); next.idle() {
+			now = now.Add(time.Hour)
+			if next.idle() {
 				break
 			}
 			next.tick(now)

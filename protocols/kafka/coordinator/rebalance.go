@@ -79,9 +79,14 @@ func (g *group) dropUnjoined(now time.Time) {
 // begin starts the next generation with the current members.
 func (g *group) begin(now time.Time) {
 	g.advance()
-	g.initial, g.syncBy, g.assigned = time.Time{}, time.Time{}, false
+	g.initial = time.Time{}
+	g.syncBy = time.Time{}
+	g.assigned = false
 	if len(g.members) == 0 {
-		g.state, g.protocol, g.leader, g.emptied = Empty, "", "", true
+		g.state = Empty
+		g.protocol = ""
+		g.leader = ""
+		g.emptied = true
 		return
 	}
 	g.state, g.protocol = Completing, g.selectProtocol()
@@ -100,7 +105,9 @@ func (g *group) begin(now time.Time) {
 		if reply := m.joining; reply != nil {
 			result := g.joined(m)
 			g.out = append(g.out, func() { reply(result) })
-			m.joining, m.isNew, m.seen = nil, false, now
+			m.joining = nil
+			m.isNew = false
+			m.seen = now
 		}
 	}
 }

@@ -108,7 +108,11 @@ func (c *Coordinator) unload(e *entry, why Error) (out []func()) {
 	for _, k := range callbacks {
 		k(why, time.Now())
 	}
-	out, e.out, e.afterSave, e.saving, e.next = e.out, nil, nil, nil, nil
+	out = e.out
+	e.out = nil
+	e.afterSave = nil
+	e.saving = nil
+	e.next = nil
 	return out
 }
 
@@ -211,7 +215,8 @@ func (c *Coordinator) finishLoad(l *load, key Key, m *groupMetadata, found bool,
 		return nil, NotAvailable
 	}
 	e := c.add(key)
-	if e.stored = true; m != nil {
+	e.stored = true
+	if m != nil {
 		e.restore(m, time.Now())
 	}
 	if c.bytes+e.size > c.limits.TotalBytes {
@@ -267,7 +272,9 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 	}
 	if e.saving == nil && e.next != nil {
 		s, epoch := e.next, c.epochs[e.key.Tenant]
-		e.saving, e.next, e.stored = s, nil, true
+		e.saving = s
+		e.next = nil
+		e.stored = true
 		c.work.Go(func() { c.save(e, s, epoch) })
 	}
 }

@@ -242,7 +242,8 @@ func TestFailedSaveUnloadsGroup(t *testing.T) {
 		if err := c.Heartbeat(groupG, j.Member, "", 2); err != IllegalGeneration {
 			t.Errorf("heartbeat: %d", err)
 		}
-		if again = <-joinOne(c, j.Member, 10*time.Second); again.Generation != 2+generationGap {
+		again = <-joinOne(c, j.Member, 10*time.Second)
+		if again.Generation != 2+generationGap {
 			t.Errorf("got %+v, want Generation 2+generationGap", again)
 		}
 		s.set(func() { s.epoch = 7 }) // another node has it meanwhile
@@ -279,7 +280,8 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 			t.Errorf("load: %d", err)
 		}
 		synctest.Wait()
-		if c.EndEpoch("/", 0); len(c.groups) != 1 || c.BeginEpoch("/", 1) {
+		c.EndEpoch("/", 0)
+		if len(c.groups) != 1 || c.BeginEpoch("/", 1) {
 			t.Error("an earlier or repeated epoch unloaded the group")
 		}
 		c.EndEpoch("/", 1)

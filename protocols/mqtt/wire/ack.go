@@ -20,7 +20,8 @@ func ParseAck(pt, version byte, body []byte) (id uint16, code Code, err error) {
 	if len(body) < 2 || version != V5 && len(body) != 2 {
 		return 0, 0, malformed("acknowledgement of wrong length")
 	}
-	if id = binary.BigEndian.Uint16(body); id == 0 {
+	id = binary.BigEndian.Uint16(body)
+	if id == 0 {
 		return 0, 0, violation("packet identifier 0")
 	}
 	if len(body) == 2 {

@@ -42,7 +42,9 @@ func (a *ConnectAnswer) Append(dst []byte) []byte {
 		ReasonCode:      byte(a.Code),
 	}
 	p := &pk.Properties
-	p.ReasonString, p.AuthenticationMethod, p.AuthenticationData = a.Reason, a.AuthMethod, a.AuthData
+	p.ReasonString = a.Reason
+	p.AuthenticationMethod = a.AuthMethod
+	p.AuthenticationData = a.AuthData
 	if a.Code == Success {
 		a.capabilities(p)
 	}
@@ -127,7 +129,8 @@ func packetID(body []byte) (id uint16, rest []byte, err error) {
 	if len(body) < 2 {
 		return 0, nil, malformed("packet identifier missing")
 	}
-	if id = binary.BigEndian.Uint16(body); id == 0 {
+	id = binary.BigEndian.Uint16(body)
+	if id == 0 {
 		return 0, nil, violation("packet identifier 0")
 	}
 	return id, body[2:], nil

@@ -173,7 +173,9 @@ func skipText(b []byte, what string, utf bool) ([]byte, error) {
 // fill copies the values from mochi's packet.
 func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 	p := &pk.Connect
-	c.Clean, c.KeepAlive, c.ClientID = p.Clean, p.Keepalive, p.ClientIdentifier
+	c.Clean = p.Clean
+	c.KeepAlive = p.Keepalive
+	c.ClientID = p.ClientIdentifier
 	c.HasUser, c.User = p.UsernameFlag, string(p.Username)
 	c.HasPassword, c.Password = p.PasswordFlag, p.Password
 	if p.WillFlag {

@@ -177,7 +177,8 @@ func (p *Properties) value(k kind) bool {
 	case blob:
 		p.Data = p.bytes(false)
 	case pair:
-		if p.users++; p.limit > 0 && p.users > p.limit {
+		p.users++
+		if p.limit > 0 && p.users > p.limit {
 			return p.fail(p.tooManyUsers())
 		}
 		p.Data = p.bytes(true)

@@ -38,7 +38,8 @@ func (m *Message) Parse(version, first byte, body []byte) error {
 		if len(rest) < 2 {
 			return malformed("packet identifier missing")
 		}
-		if m.ID = binary.BigEndian.Uint16(rest); m.ID == 0 {
+		m.ID = binary.BigEndian.Uint16(rest)
+		if m.ID == 0 {
 			return violation("packet identifier 0")
 		}
 		rest = rest[2:]
@@ -151,6 +152,8 @@ func SplitFrame(b []byte) (f Frame, propsAt int) {
 		f.ID, rest = binary.BigEndian.Uint16(rest), rest[2:]
 	}
 	size, n, _ := varint(rest)
-	f.Topic, f.Properties, f.Payload = topic, rest[n:n+size], rest[n+size:]
+	f.Topic = topic
+	f.Properties = rest[n : n+size]
+	f.Payload = rest[n+size:]
 	return f, len(b) - len(rest) + n
 }

@@ -99,7 +99,8 @@ func (r *Reader) Pull(first byte) (n int) {
 		if err != nil || k == 0 || total > len(b) {
 			break
 		}
-		if at += total; b[0] == first && size == 0 {
+		at += total
+		if b[0] == first && size == 0 {
 			n++
 			continue
 		}

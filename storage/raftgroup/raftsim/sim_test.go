@@ -23,7 +23,8 @@ func runUntilCrash(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]boo
 	fault := vfstest.NewFault(disk)
 	countdown := 20 + rng.Intn(150)
 	fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
-		if countdown--; countdown == 0 {
+		countdown--
+		if countdown == 0 {
 			left = disk.CrashClone(rng)
 			fault.Add(vfstest.Rule{Err: io.ErrClosedPipe})
 		}

@@ -42,7 +42,8 @@ func newSimWorld(seed int64, size int) *simWorld {
 	ids := []string{"a", "b", "c", "d", "e"}[:size]
 	w.net = NewSimNet(w.rng, ids...)
 	w.net.Seen = func(l *raft.Log) {
-		if w.committed[l.Index] = string(l.Data); w.failed[string(l.Data)] {
+		w.committed[l.Index] = string(l.Data)
+		if w.failed[string(l.Data)] {
 			w.err = fmt.Errorf("proposal %s failed with ErrNotApplied but was committed", l.Data)
 		}
 	}
@@ -55,7 +56,8 @@ func newSimWorld(seed int64, size int) *simWorld {
 func (w *simWorld) start(i int) error {
 	n := w.nodes[i]
 	disk := vfstest.NewFault(n.disk)
-	if n.fault = disk; !w.last && w.rng.Intn(2) == 0 {
+	n.fault = disk
+	if !w.last && w.rng.Intn(2) == 0 {
 		disk.Add(vfstest.Rule{After: w.rng.Intn(150), Err: io.ErrClosedPipe, Before: func(vfstest.Op, string) {
 			if n.left == nil {
 				n.left = n.disk.CrashClone(w.rng)
@@ -90,7 +92,9 @@ func (w *simWorld) crash(i int) {
 	if n.left == nil {
 		n.left = n.disk.CrashClone(w.rng)
 	}
-	n.disk, n.left, n.node = n.left, nil, nil
+	n.disk = n.left
+	n.left = nil
+	n.node = nil
 }
 
 // act performs one random action on node i.

@@ -150,7 +150,9 @@ func (n *SimNode) setTerm(term uint64) bool {
 		return false
 	}
 	n.stepDown()
-	n.term, n.voted, n.leader = term, -1, -1
+	n.term = term
+	n.voted = -1
+	n.leader = -1
 	return true
 }
 
@@ -158,7 +160,8 @@ func (n *SimNode) setVote(candidate int) bool {
 	if !n.ok(errors.Join(n.cfg.Log.SetUint64([]byte("LastVoteTerm"), n.term), n.cfg.Log.Set([]byte("LastVoteCand"), []byte(n.net.ids[candidate])))) {
 		return false
 	}
-	if n.voted = candidate; candidate == n.self {
+	n.voted = candidate
+	if candidate == n.self {
 		n.candidacy = n.term
 	}
 	return true
@@ -463,6 +466,8 @@ func (n *SimNode) take(w *checkpoint.Writer) error {
 		n.ok(err)
 		return err
 	}
-	n.base, n.applied, n.commit = meta, meta.Index, max(n.commit, meta.Index)
+	n.base = meta
+	n.applied = meta.Index
+	n.commit = max(n.commit, meta.Index)
 	return nil
 }

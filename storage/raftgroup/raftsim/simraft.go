@@ -114,7 +114,9 @@ func (n *SimNode) stand(transfer bool) {
 	if !n.setTerm(n.term+1) || !n.setVote(n.self) {
 		return
 	}
-	n.state, n.leader, n.votes = simCandidate, -1, make([]bool, len(n.net.ids))
+	n.state = simCandidate
+	n.leader = -1
+	n.votes = make([]bool, len(n.net.ids))
 	n.votes[n.self] = true
 	n.resetElectionTimer()
 	last := n.LastIndex()
@@ -191,7 +193,9 @@ func (n *SimNode) replicate(to int) {
 // tail after them is truncated.
 func (n *SimNode) append(m *simMessage) {
 	for m.index < n.commit && len(m.entries) > 0 {
-		m.index, m.logTerm, m.entries = m.entries[0].Index, m.entries[0].Term, m.entries[1:]
+		m.index = m.entries[0].Index
+		m.logTerm = m.entries[0].Term
+		m.entries = m.entries[1:]
 	}
 	switch term, ok := n.termAt(m.index); {
 	case m.index < n.commit: // a delayed message

@@ -61,7 +61,10 @@ func TestAuthenticatedHandshakesAreNotEvicted(t *testing.T) {
 		t.Cleanup(func() { _ = errors.Join(c.Close(), other.Close()) })
 		return c
 	}
-	a, b, c, d := conn(), conn(), conn(), conn()
+	a := conn()
+	b := conn()
+	c := conn()
+	d := conn()
 	if !n.add(a) || !n.add(b) || n.authenticated(a) != nil {
 		t.Fatal("failed to admit two connections with a limit of two")
 	}

@@ -145,7 +145,9 @@ func (f *unsyncedFile) WritevAt(bufs [][]byte, off int64) (done int, err error) 
 				return done, err
 			}
 			wrote := copy(page[off%dirtyPage:], b)
-			b, off, done = b[wrote:], off+int64(wrote), done+wrote
+			b = b[wrote:]
+			off = off + int64(wrote)
+			done = done + wrote
 			n.size = max(n.size, off)
 		}
 	}

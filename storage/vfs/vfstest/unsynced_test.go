@@ -40,8 +40,12 @@ func TestUnsynced(t *testing.T) {
 func step(t *testing.T, rng *rand.Rand, u *Unsynced, model *MemFS) {
 	t.Helper()
 	name := func() string { return fmt.Sprintf("d/%d", rng.Intn(5)) }
-	from, to, kind := name(), name(), rng.Intn(12)
-	off, size, b := rng.Int63n(9000), rng.Int63n(9000), byte(rng.Intn(255)+1)
+	from := name()
+	to := name()
+	kind := rng.Intn(12)
+	off := rng.Int63n(9000)
+	size := rng.Int63n(9000)
+	b := byte(rng.Intn(255) + 1)
 	var results []error
 	for _, f := range []vfs.FS{u, model} {
 		var err error

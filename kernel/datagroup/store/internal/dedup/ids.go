@@ -71,7 +71,8 @@ func (x *IDTable) Seen(p entry.PartitionID, id kernel.DedupID, now int64) bool {
 		x.expire(w, now-keep)
 	}
 	x.evict(x.windows[p])
-	if w = x.windows[p]; w == nil {
+	w = x.windows[p]
+	if w == nil {
 		w = x.open(p)
 	}
 	w.note(TimedID{id, now})
@@ -147,7 +148,8 @@ func (x *IDTable) removeOldest(w *idWindow) {
 		delete(x.windows, w.part)
 		return
 	}
-	if w.head++; w.head == len(w.chunks[0]) {
+	w.head++
+	if w.head == len(w.chunks[0]) {
 		w.chunks[0] = nil
 		w.chunks, w.head = w.chunks[1:], 0
 	}
@@ -160,7 +162,8 @@ func (x *IDTable) Sweep(now int64) {
 	if w == &x.ring {
 		return
 	}
-	if x.expire(w, now-x.keep(w.part)); w.len > 0 {
+	x.expire(w, now-x.keep(w.part))
+	if w.len > 0 {
 		x.leave(w)
 		x.enter(w)
 	}

@@ -54,7 +54,8 @@ func appendRetention(dst []byte, r kernel.Retention) []byte {
 	dst = binary.AppendVarint(dst, int64(r.Dedup))
 	dst = entry.AppendBool(dst, r.LogAppendTime)
 	c := &r.Compaction
-	if dst = entry.AppendBool(dst, c.Enabled); c.Enabled {
+	dst = entry.AppendBool(dst, c.Enabled)
+	if c.Enabled {
 		dst = binary.BigEndian.AppendUint64(dst, math.Float64bits(c.DirtyRatio))
 		for _, n := range [...]int64{int64(c.MinLag), int64(c.MaxLag), int64(c.TombstoneAge), int64(c.FlushAge), c.FlushBytes} {
 			dst = binary.AppendVarint(dst, n)
@@ -116,7 +117,9 @@ func appendGroupSpec(b []byte, s ShareGroupSpec) []byte {
 func decodeGroupSpec(d *entry.Decoder) (s ShareGroupSpec) {
 	s.Topic = d.TopicID()
 	s.Address.Kind = kernel.TopicKind(d.Byte())
-	s.Address.Tenant, s.Address.Group, s.Address.Topic = d.String(), d.String(), d.String()
+	s.Address.Tenant = d.String()
+	s.Address.Group = d.String()
+	s.Address.Topic = d.String()
 	s.Owner, s.FromStart = d.Bool(), d.Bool()
 	return s
 }
@@ -198,7 +201,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		res = m.createPartitions(d)
 	case cmdDropTopic:
 		id := d.TopicID()
-		if d.Uvarint(); d.Err == nil {
+		d.Uvarint()
+		if d.Err == nil {
 			m.dropTopic(id)
 		}
 	case cmdMark:
@@ -211,7 +215,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		res = m.setOwner(d)
 	case cmdDropGroup:
 		id := GroupID(d.Uvarint())
-		if d.Uvarint(); d.Err == nil {
+		d.Uvarint()
+		if d.Err == nil {
 			m.dropGroup(id)
 		}
 	case cmdCreateLimited:

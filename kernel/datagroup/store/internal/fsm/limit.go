@@ -177,16 +177,22 @@ func appendTimes(b []byte, parts []*Partition) []byte {
 // decodeLimits reads the limits and time indexes. The caller holds the table's lock.
 func (m *Machine) decodeLimits(d *entry.Decoder) {
 	for n := d.Count(12); n > 0 && d.Err == nil; n-- {
-		g, revision, l := m.groups[GroupID(d.Uvarint())], d.Uvarint(), decodeLimits(d)
+		g := m.groups[GroupID(d.Uvarint())]
+		revision := d.Uvarint()
+		l := decodeLimits(d)
 		if g == nil || d.Err != nil {
 			d.Fail("limits for an unknown group")
 			return
 		}
-		g.spec.Limits, g.limited, g.ttlHistory = l, revision, decodeTTLHistory(d)
+		g.spec.Limits = l
+		g.limited = revision
+		g.ttlHistory = decodeTTLHistory(d)
 		m.emit(g.topic, Event{Kind: EventLimits, Group: g, Limits: &LimitsChange{l, g.ttlHistory}})
 	}
 	for n := d.Count(4); n > 0 && d.Err == nil; n-- {
-		p, prioritized, expiring := m.parts[PartitionID(d.Uvarint())], d.Offset(), d.Offset()
+		p := m.parts[PartitionID(d.Uvarint())]
+		prioritized := d.Offset()
+		expiring := d.Offset()
 		if p == nil || d.Err != nil {
 			d.Fail("time index for an unknown partition")
 			return
@@ -235,7 +241,8 @@ func (t *Topic) hasPriorityGroup() bool {
 // before it starts may have any priority.
 func (t *Topic) trackPriorities() {
 	was := t.prioritizing
-	if t.prioritizing = t.hasPriorityGroup(); t.prioritizing && !was {
+	t.prioritizing = t.hasPriorityGroup()
+	if t.prioritizing && !was {
 		for _, p := range t.parts {
 			p.Prioritized.Store(p.Log.End())
 		}

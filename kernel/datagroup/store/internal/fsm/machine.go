@@ -138,7 +138,9 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 		m.term = e.Term
 		m.Proposer.Reached(e.Term)
 	}
-	m.entry, m.index, m.body = e, e.Index, nil
+	m.entry = e
+	m.index = e.Index
+	m.body = nil
 	m.batches, m.dropped = 0, m.dropped[:0]
 	m.time = max(m.time, r.Time)
 	m.ids.Sweep(m.time)
@@ -212,7 +214,9 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 	res := BatchResult{Base: -1}
 	name := m.key.ID
 	if ok, err := m.admitKey(); !ok {
-		s.Targets, res.Err, m.dropped = s.Targets[:0], err, append(m.dropped, m.batches)
+		s.Targets = s.Targets[:0]
+		res.Err = err
+		m.dropped = append(m.dropped, m.batches)
 	}
 	m.batches++
 	for i, id := range s.Targets {
@@ -303,7 +307,9 @@ func (m *Machine) post() {
 	m.touched = m.touched[:0]
 	m.Dispatcher.Post()
 	m.Completer.Post()
-	m.body, m.entry, m.proposal = nil, raftgroup.Entry{}, nil
+	m.body = nil
+	m.entry = raftgroup.Entry{}
+	m.proposal = nil
 }
 
 // answer records a command's result for its caller.

@@ -60,7 +60,9 @@ func (m *Machine) startFiles() {
 	case m.compactDue != nil:
 		m.startMerge(m.log.Compact(index, *m.compactDue), nil, PartitionID(m.compactDue.Partition))
 	}
-	m.flushDue, m.mergeDue, m.compactDue = false, nil, nil
+	m.flushDue = false
+	m.mergeDue = nil
+	m.compactDue = nil
 }
 
 // beginFlush snapshots the state at this log index. Each shard and the completer add

@@ -26,7 +26,8 @@ func TestTimeIndex(t *testing.T) {
 			rng, now := rand.New(rand.NewPCG(1, 2)), int64(1)
 			x.reset(now)
 			for offset := range int64(100_000) {
-				if now += rng.Int64N(7); offset%30_000 == 0 {
+				now += rng.Int64N(7)
+				if offset%30_000 == 0 {
 					now += tc.scale.longest * 9 / 10
 				}
 				x.append(now, offset, tc.scale)
@@ -49,7 +50,8 @@ func TestTimeIndex(t *testing.T) {
 			}
 			var back TimeIndex
 			d := &entry.Decoder{B: x.appendTo(nil)}
-			if back.decode(d, tc.scale.marks); d.Err != nil || len(d.B) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
+			back.decode(d, tc.scale.marks)
+			if d.Err != nil || len(d.B) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
 				t.Errorf("decoded index differs from the encoded one (error %v)", d.Err)
 			}
 		})

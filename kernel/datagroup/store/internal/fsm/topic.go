@@ -56,7 +56,11 @@ func (m *Machine) addPartition(t *Topic, id PartitionID, s PartitionSpec) *Parti
 		lp = m.log.Partition(uint64(id)) // restored from the checkpoint's manifest
 	}
 	p := m.Dispatcher.NewPartition(t, s)
-	p.ID, p.Index, p.topic, p.Log, p.retention = id, s.Index, t, lp, s.Retention
+	p.ID = id
+	p.Index = s.Index
+	p.topic = t
+	p.Log = lp
+	p.retention = s.Retention
 	p.Arrivals.last = untimed
 	m.parts[id] = p
 	m.trackCompaction(p)
@@ -192,7 +196,11 @@ func (m *Machine) makeGroup(d *entry.Decoder, spec ShareGroupSpec, offsets map[i
 // lock.
 func (m *Machine) addGroup(t *Topic, id GroupID, spec ShareGroupSpec, revision uint64) *ShareGroup {
 	g := m.Dispatcher.NewShareGroup(t, spec)
-	g.ID, g.topic, g.spec, g.revision, g.limited = id, t, spec, revision, revision
+	g.ID = id
+	g.topic = t
+	g.spec = spec
+	g.revision = revision
+	g.limited = revision
 	m.groups[id] = g
 	m.names[groupName{t.ID, spec.Address.Group}] = g
 	i, _ := t.searchGroup(id)

@@ -72,7 +72,9 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 	c := make(Chain, n)
 	for i := range c {
 		d := entry.Decoder{B: b[i*chainItem:][:chainItem]}
-		kind, index, size := keyfile.Kind(d.Byte()), d.Uint64(), d.Uint64()
+		kind := keyfile.Kind(d.Byte())
+		index := d.Uint64()
+		size := d.Uint64()
 		c[i] = keyfile.Meta{Kind: kind, Index: index, Size: int64(size), Sum: binary.BigEndian.Uint32(d.B)}
 		if (kind == keyfile.Base) != (i == 0) || kind > keyfile.Delta || c[i].Size < 0 || i > 0 && index <= c[i-1].Index {
 			return nil, fmt.Errorf("%w: chain of keyed state", entry.ErrFormat)
@@ -158,7 +160,10 @@ func (k *State) Saved(chain Chain, index uint64) {
 	k.Mu.Lock()
 	defer k.Mu.Unlock()
 	if k.saving == index { // else another state was loaded meanwhile
-		k.Chain, k.complete, k.since, k.taken = chain, true, index, dirtySet{}
+		k.Chain = chain
+		k.complete = true
+		k.since = index
+		k.taken = dirtySet{}
 	}
 }
 
@@ -201,7 +206,11 @@ func (k *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
 	}
 	k.Dirty.take()
 	k.highest, k.deleted = 0, false
-	k.Chain, k.complete, k.since, k.taken, k.saving = nil, false, 0, dirtySet{}, 0
+	k.Chain = nil
+	k.complete = false
+	k.since = 0
+	k.taken = dirtySet{}
+	k.saving = 0
 	_, err := rest.Peek(1)
 	here := errors.Is(err, io.EOF)
 	if err != nil && !here {
@@ -216,7 +225,9 @@ func (k *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
 		return err
 	}
 	if here { // else the next checkpoint has files of its own
-		k.Chain, k.complete, k.since = chain, true, index
+		k.Chain = chain
+		k.complete = true
+		k.since = index
 	}
 	return nil
 }
@@ -320,7 +331,9 @@ func (d *dirtyKeys) check() {
 		most = maxDirtyKeys
 	}
 	if d.over || len(d.keys) > most || d.bytes > maxDirtyBytes {
-		d.over, d.keys, d.bytes = true, nil, 0
+		d.over = true
+		d.keys = nil
+		d.bytes = 0
 	}
 }
 
@@ -347,7 +360,9 @@ func (d *dirtyKeys) take() dirtySet {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	set := dirtySet{d.keys, d.over}
-	d.keys, d.bytes, d.over = nil, 0, false
+	d.keys = nil
+	d.bytes = 0
+	d.over = false
 	return set
 }
 

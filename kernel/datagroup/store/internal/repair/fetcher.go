@@ -188,7 +188,8 @@ func (p *Fetcher) fetch(ctx context.Context, id uint64) error {
 func (p *Fetcher) recordBadCopy(id uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.badCopies[id]++; p.badCopies[id] < maxBadCopies {
+	p.badCopies[id]++
+	if p.badCopies[id] < maxBadCopies {
 		return false
 	}
 	p.badCopies[id] = 0

@@ -38,7 +38,8 @@ func TestFetchIsRateLimited(t *testing.T) {
 		t.Errorf("urgent fetch paused for %v, want 0", d)
 	}
 	p.Urgent.Store(false)
-	if goesOn = false; !errors.Is(p.pace(pullChunk), context.Canceled) {
+	goesOn = false
+	if !errors.Is(p.pace(pullChunk), context.Canceled) {
 		t.Error("pace did not return context.Canceled after an interrupted pause")
 	}
 }

@@ -218,7 +218,9 @@ func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room in
 			if live+l > min(2*unit, room) {
 				break
 			}
-			ids, live, size = append(ids, st.ID), live+l, size+st.Size
+			ids = append(ids, st.ID)
+			live = live + l
+			size = size + st.Size
 			small = small && st.Size <= unit/4
 			gain := size - live
 			if gain < max(live, unit/8) {
