@@ -106,9 +106,9 @@ func (s *Server) policyFields(p *kernel.Policy) fields {
 
 // auditHashExport logs that the response to a read request reveals the password hashes of so many
 // users. Call it before the response is written.
-func (c *call) auditHashExport(userList int) {
+func (c *call) auditHashExport(userCount int) {
 	by := users.Actor{User: c.user.Name, Peer: remoteOf(c.r), Protocol: protocol}
-	users.Audit(&c.s.cfg.Log, by, "user.export_hashes").Str("path", c.r.URL.EscapedPath()).Int("users", userList).Msg(users.AuditMessage)
+	users.Audit(&c.s.cfg.Log, by, "user.export_hashes").Str("path", c.r.URL.EscapedPath()).Int("users", userCount).Msg(users.AuditMessage)
 }
 
 // auditUserListing is auditHashExport for a response that the columns parameter may restrict.

@@ -299,7 +299,7 @@ var update = flag.Bool("update", false, "rewrite docs/reference/configuration.md
 
 // TestReferenceIsCurrent checks that docs/reference/configuration.md matches the declared settings.
 func TestReferenceIsCurrent(t *testing.T) {
-	path := filepath.Join("..", "..", "..", "docs", "configuration.md")
+	path := filepath.Join("..", "..", "..", "docs", "reference", "configuration.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(Reference()), 0o644); err != nil {
 			t.Fatal(err)
