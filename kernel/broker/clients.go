@@ -106,7 +106,7 @@ func (s *clients) list() []*Conn {
 func (s *clients) Connections() (list []status.Connection) {
 	for _, c := range s.list() {
 		c.mu.Lock()
-		list = append(list, status.Connection{Client: c.Client, Connected: c.since, Closing: c.closed})
+		list = append(list, status.Connection{Client: c.Client, Consumers: c.consumers, Connected: c.since, Closing: c.closed})
 		c.mu.Unlock()
 	}
 	return list

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
@@ -17,12 +18,13 @@ import (
 type Conn struct {
 	*topology.Client
 
-	b       *Broker
-	since   time.Time
-	onAlarm atomic.Pointer[func()]
-	ended   func(reason error) // may be nil
-	endOnce sync.Once
-	done    chan struct{} // closed when Close has finished
+	b         *Broker
+	consumers *consume.Set
+	since     time.Time
+	onAlarm   atomic.Pointer[func()]
+	ended     func(reason error) // may be nil
+	endOnce   sync.Once
+	done      chan struct{} // closed when Close has finished
 
 	mu       sync.Mutex
 	closed   bool
@@ -56,7 +58,7 @@ func (b *Broker) Proxy(id kernel.Identity, info kernel.ConnectionInfo) (*Conn, e
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{Client: client, b: b}, nil
+	return &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.host)}, nil
 }
 
 func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error), operator bool) (*Conn, error) {
@@ -69,7 +71,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{Client: client, b: b, since: b.cfg.Now(), ended: end, done: make(chan struct{})}
+	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.host), since: b.cfg.Now(), ended: end, done: make(chan struct{})}
 	if err := b.clients.add(c); err != nil {
 		return nil, err
 	}
@@ -95,6 +97,18 @@ func (c *Conn) askToEnd(reason error) {
 			c.ended(reason)
 		}
 	})
+}
+
+// Revoke applies a change of permissions. It ends the consumers that may no longer read, except
+// those of a session. It returns an error if the connection must close instead.
+func (c *Conn) Revoke() error {
+	if err := c.CheckAccess(); err != nil {
+		return err
+	}
+	if !c.IsOperator() {
+		c.consumers.Revoke()
+	}
+	return nil
 }
 
 // reauthorize closes the connection, or cancels the consumers, that its user may no longer
@@ -130,10 +144,23 @@ func (c *Conn) CheckDestinations(list []kernel.Destination) error {
 	return c.b.Publish.CheckDestinations(c.Client, list)
 }
 
+// Join is consume.Set.Join for this connection. The consumer leaves when the connection closes.
+func (c *Conn) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (*consume.Consumer, error) {
+	return c.consumers.Join(ctx, addr, opt, to)
+}
+
+// JoinShareGroup is consume.Set.JoinShareGroup for this connection.
+func (c *Conn) JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*consume.Consumer, error) {
+	return c.consumers.JoinShareGroup(spec, tag)
+}
+
+// Consumers returns the connection's consumers in the order in which they joined.
+func (c *Conn) Consumers() []*consume.Consumer { return c.consumers.List() }
+
 // AttachSession is session.Service.Attach for this connection, which detaches the session when
 // it closes.
 func (c *Conn) AttachSession(ctx context.Context, req session.Request, taken func()) (s *session.Session, present bool, err error) {
-	if s, present, err = c.b.Sessions.Attach(ctx, c.Client, req, taken); err != nil {
+	if s, present, err = c.b.Sessions.Attach(ctx, c.Client, c.consumers, req, taken); err != nil {
 		return nil, false, err
 	}
 	c.mu.Lock()
@@ -161,6 +188,8 @@ func (c *Conn) Close() {
 	for _, s := range sessions {
 		s.Close()
 	}
+	c.BeginClose()
+	c.consumers.Close() // before the exclusive queues are deleted
 	c.Client.Close()
 	c.b.clients.remove(c)
 	c.Counters().Closed.Add(1)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -45,19 +46,19 @@ func atLeastOnce(exchange string, max int64) []kernel.Argument {
 // before their queue is deleted, for every cause of deletion.
 func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 	const n = 1500
-	ways := map[string]func(t *testing.T, c *Conn, m *topology.Consumer){
-		"delete": func(t *testing.T, c *Conn, m *topology.Consumer) {
+	ways := map[string]func(t *testing.T, c *Conn, m *consume.Consumer){
+		"delete": func(t *testing.T, c *Conn, m *consume.Consumer) {
 			if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
 		},
-		"if-empty": func(t *testing.T, c *Conn, m *topology.Consumer) {
+		"if-empty": func(t *testing.T, c *Conn, m *consume.Consumer) {
 			if _, err := c.DeleteQueue(soon(t), "q", false, true); err != nil {
 				t.Error(err)
 			}
 		},
-		"auto-delete": func(t *testing.T, c *Conn, m *topology.Consumer) { m.Leave() },
-		"exclusive":   func(t *testing.T, c *Conn, m *topology.Consumer) { c.Close() },
+		"auto-delete": func(t *testing.T, c *Conn, m *consume.Consumer) { m.Leave() },
+		"exclusive":   func(t *testing.T, c *Conn, m *consume.Consumer) { c.Close() },
 	}
 	for way, drop := range ways {
 		t.Run(way, func(t *testing.T) {
@@ -75,7 +76,7 @@ func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, n)
+			m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, n)
 			in.wait(t, n)
 			m.Settle(kernel.Reject, 0, 0, n-1)
 			drop(t, c, m)
@@ -106,7 +107,7 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	p := publisher(t, c)
 	p.exchange("", "full", "first")
 	p.exchange("", "q", "dies")
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "free", 1, 0)
@@ -135,7 +136,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			c := connect(t, b)
 			declare(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
 			p := publisher(t, c)
-			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
+			m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
 			for i := range most {
 				p.exchange("", "q", fmt.Sprint(i))
 			}
@@ -179,7 +180,7 @@ func TestDeadLetterWithoutTables(t *testing.T) {
 	if _, err := p.p.ToExchange("", "q", r, kernel.PublishOptions{}, p.next); err != nil {
 		t.Fatal(err)
 	}
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "dead", 1, 0)

@@ -71,7 +71,7 @@ func TestDedupPerTarget(t *testing.T) {
 	c = connect(t, b)
 	publisher(t, c).named("2", "amq.topic", "a.b", "y")
 	for _, name := range []string{"durable", "late"} {
-		_, in := consume(t, c, name, kernel.ConsumerOptions{}, 10)
+		_, in := consumeFrom(t, c, name, kernel.ConsumerOptions{}, 10)
 		if got := in.wait(t, 4); !slices.Equal(got, []string{"x", "y", "z", "z"}) {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -96,10 +96,10 @@ func TestDedupDeadLetter(t *testing.T) {
 	p := publisher(t, c)
 	p.named("1", "", "work", "x")
 	p.named("1", "", "retry", "y")
-	m, in := consume(t, c, "work", kernel.ConsumerOptions{}, 10)
+	m, in := consumeFrom(t, c, "work", kernel.ConsumerOptions{}, 10)
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 0, 0)
-	r, out := consume(t, c, "retry", kernel.ConsumerOptions{}, 10)
+	r, out := consumeFrom(t, c, "retry", kernel.ConsumerOptions{}, 10)
 	if got := out.wait(t, 2); !slices.Equal(got, []string{"y", "x"}) {
 		t.Fatalf("retry: %q", got)
 	}

@@ -168,7 +168,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				case "x-expires":
 					clock.pass(t, b, 2*time.Hour)
 				default:
-					m, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+					m, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 0)
 					m.Leave()
 				}
 				until(t, "the queue is deleted", func() bool {
@@ -228,7 +228,7 @@ func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
 
 	declare(t, c, topology.QueueSpec{Name: "auto", Durable: true, AutoDelete: true})
 	p.exchange("", "auto", "1")
-	m, _ := consume(t, c, "auto", kernel.ConsumerOptions{}, 0)
+	m, _ := consumeFrom(t, c, "auto", kernel.ConsumerOptions{}, 0)
 	m.Leave()
 	log.await(t, `"queue":"auto","messages":1`)
 

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
@@ -254,7 +255,7 @@ func declare(t testing.TB, c *Conn, q topology.QueueSpec) topology.QueueInfo {
 	return info
 }
 
-func consume(t testing.TB, c *Conn, name string, opt kernel.ConsumerOptions, credit int) (*topology.Consumer, *inbox) {
+func consumeFrom(t testing.TB, c *Conn, name string, opt kernel.ConsumerOptions, credit int) (*consume.Consumer, *inbox) {
 	t.Helper()
 	addr, err := c.Address(name)
 	if err != nil {

@@ -19,7 +19,7 @@ func TestListings(t *testing.T) {
 	for range 3 {
 		p.exchange("", "q", "x")
 	}
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
 	in.wait(t, 2)
 
 	if x, ok := b.Status.Exchange("/", "amq.topic"); !ok || x.Type != kernel.Topics {

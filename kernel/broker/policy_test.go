@@ -38,7 +38,7 @@ func TestPolicyAppliesToExistingQueues(t *testing.T) {
 	dropPolicy(t, b, "trim")
 	p.exchange("", "orders", "11")
 	until(t, "nothing limits it", func() bool { return ready(b, "orders") == 4 })
-	_, in := consume(t, c, "orders", kernel.ConsumerOptions{}, 4)
+	_, in := consumeFrom(t, c, "orders", kernel.ConsumerOptions{}, 4)
 	if got := fmt.Sprint(in.wait(t, 4)); got != "[8 9 10 11]" {
 		t.Errorf("kept %s", got)
 	}
@@ -88,7 +88,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
-	consume(t, c, "$share/g/log", kernel.ConsumerOptions{Create: true}, 0)
+	consumeFrom(t, c, "$share/g/log", kernel.ConsumerOptions{Create: true}, 0)
 	if l := placed(t, b, "$share/g/log"); l != kernel.NoLimits() {
 		t.Errorf("a group of a topic: %+v", l)
 	}

@@ -96,7 +96,7 @@ func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	p.once(s, 1, "a/b", "5")
 	want := []string{"1", "2", "3", "4", "5"}
 	for _, q := range queues {
-		_, in := consume(t, c, q, kernel.ConsumerOptions{AutoSettle: true}, 100)
+		_, in := consumeFrom(t, c, q, kernel.ConsumerOptions{AutoSettle: true}, 100)
 		if got := in.wait(t, len(want)); !slices.Equal(got, want) {
 			t.Errorf("%s: %q", q, got)
 		}
@@ -138,7 +138,7 @@ func TestQoS2InNonPersistentSession(t *testing.T) {
 	if n := p.once(s, 2, "q", "x"); n != 0 { // a duplicate, regardless of the payload
 		t.Errorf("matched %d", n)
 	}
-	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 100)
+	_, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 100)
 	if got := in.wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("%q", got)
 	}

@@ -56,13 +56,13 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			},
 		},
 		{name: "get from the empty queue", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *Conn) {
-			m, _ := consume(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
+			m, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
 			if err := m.Acquire(1, func([]kernel.Delivery, int64) {}); err != nil {
 				t.Error(err)
 			}
 		}},
 		{name: "consumer that has left", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *Conn) {
-			m, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+			m, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 			m.Leave()
 		}},
 		{name: "exclusive", spec: topology.QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", hour).Arguments}},
@@ -120,7 +120,7 @@ func TestConsumersKeepQueues(t *testing.T) {
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
 	c := connect(t, b)
 	declare(t, c, expiring("q", hour))
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 5)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 5)
 	now.pass(t, b, 3*time.Hour)
 	publisher(t, c).exchange("", "q", "1")
 	in.wait(t, 1)

@@ -29,7 +29,7 @@ func TestDefaultExchange(t *testing.T) {
 			if info, err := c.Queue("q"); err != nil || info.Ready != 2 {
 				t.Errorf("%+v, %v", info, err)
 			}
-			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 10)
+			m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 10)
 			if got := in.wait(t, 2); !slices.Equal(got, []string{"one", "two"}) {
 				t.Errorf("got %q", got)
 			}
@@ -222,8 +222,8 @@ func TestAutoDelete(t *testing.T) {
 			t.Fatal(err)
 		}
 		bind(t, c, "x", "q", "k")
-		m1, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 0)
-		m2, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+		m1, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 0)
+		m2, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 0)
 		m1.Leave()
 		if _, err := c.Queue("q"); err != nil {
 			t.Error(err)
@@ -243,9 +243,9 @@ func TestAutoDeleteAtCancel(t *testing.T) {
 	c := connect(t, b)
 	declare(t, c, topology.QueueSpec{Name: "q", AutoDelete: true, Durable: true})
 	publisher(t, c).exchange("", "q", "held")
-	m1, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	m1, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
-	m2, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+	m2, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 0)
 	m1.Stop()
 	if q, err := c.Queue("q"); err != nil || q.Consumers != 1 {
 		t.Errorf("%+v, %v", q, err)
@@ -270,11 +270,11 @@ func TestDeleteConditions(t *testing.T) {
 	if n, err := c.PurgeQueue(soon(t), "q"); n != 1 || err != nil {
 		t.Errorf("purge: %d, %v", n, err)
 	}
-	m, _ := consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+	m, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 0)
 	_, err = c.DeleteQueue(soon(t), "q", true, true)
 	wantCode(t, err, kernel.CodePrecondition)
 	m.Leave()
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 0)
 	if _, err = c.DeleteQueue(soon(t), "q", false, false); err != nil {
 		t.Error(err)
 	}
@@ -336,7 +336,7 @@ func TestProvisional(t *testing.T) {
 		t.Errorf("%+v", kt)
 	}
 	p.exchange("", "taken", "1")
-	_, in := consume(t, c, "taken", kernel.ConsumerOptions{AutoSettle: true}, 5)
+	_, in := consumeFrom(t, c, "taken", kernel.ConsumerOptions{AutoSettle: true}, 5)
 	in.wait(t, 1)
 	kt, _ = c.Topic("taken")
 	if !kt.ExpiresAt.IsZero() {
@@ -400,8 +400,8 @@ func TestShareGroups(t *testing.T) {
 	p.exchange("", "orders", "1")
 	declare(t, c, topology.QueueSpec{Name: "$share/audit/orders", Durable: true})
 	p.exchange("", "orders", "2")
-	_, own := consume(t, c, "$queue/orders", kernel.ConsumerOptions{}, 10)
-	_, audit := consume(t, c, "$share/audit/orders", kernel.ConsumerOptions{}, 10)
+	_, own := consumeFrom(t, c, "$queue/orders", kernel.ConsumerOptions{}, 10)
+	_, audit := consumeFrom(t, c, "$share/audit/orders", kernel.ConsumerOptions{}, 10)
 	if got := own.wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("own group: %q", got)
 	}
@@ -429,7 +429,7 @@ func TestExclusiveConsumer(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
-	m, _ := consume(t, c, "q", kernel.ConsumerOptions{Exclusive: true}, 1)
+	m, _ := consumeFrom(t, c, "q", kernel.ConsumerOptions{Exclusive: true}, 1)
 	addr, _ := c.Address("q")
 	_, err := c.Join(soon(t), addr, kernel.ConsumerOptions{}, newInbox())
 	wantCode(t, err, kernel.CodeAccessRefused)
@@ -437,7 +437,7 @@ func TestExclusiveConsumer(t *testing.T) {
 		t.Error(err)
 	}
 	m.Leave()
-	consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 }
 
 func TestJoinCreates(t *testing.T) {
@@ -446,7 +446,7 @@ func TestJoinCreates(t *testing.T) {
 	addr, _ := c.Address("$share/w/in/+")
 	_, err := c.Join(soon(t), addr, kernel.ConsumerOptions{}, newInbox())
 	wantCode(t, err, kernel.CodeNotFound)
-	m, in := consume(t, c, "$share/w/in/+", kernel.ConsumerOptions{Create: true, AutoSettle: true}, 10)
+	m, in := consumeFrom(t, c, "$share/w/in/+", kernel.ConsumerOptions{Create: true, AutoSettle: true}, 10)
 	p := publisher(t, c)
 	p.topic("in/1", "1")
 	in.wait(t, 1)
@@ -500,7 +500,7 @@ func TestRewind(t *testing.T) {
 	for i := range 10 {
 		p.exchange("", "q", fmt.Sprint(i))
 	}
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 100)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 100)
 	in.wait(t, 10)
 	m.Settle(kernel.Accept, 0, 0, 4) // the others stay in flight
 	move := func(c *Conn, kind kernel.PositionKind, value int64) {

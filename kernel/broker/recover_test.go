@@ -115,7 +115,7 @@ func heldIn(t *testing.T, b *Broker) (got []int) {
 	if info.Ready == 0 {
 		return nil
 	}
-	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, int(info.Ready))
+	_, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, int(info.Ready))
 	for _, v := range in.wait(t, int(info.Ready)) {
 		var n int
 		if _, err := fmt.Sscanf(v[:5], "%d", &n); err != nil {
@@ -271,7 +271,7 @@ func TestRecoverSegment(t *testing.T) {
 	}
 	b := open(t, dir)
 	c := connect(t, b)
-	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, count)
+	_, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, count)
 	got := in.wait(t, count-1-last)
 	if n := got[0][:5]; n != fmt.Sprintf("%05d", last+1) {
 		t.Errorf("the first one is %s, %d to %d are lost", n, first, last)

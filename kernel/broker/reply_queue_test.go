@@ -4,15 +4,16 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/policy"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // replyQueue declares a reply queue and consumes from it, as a front-end does.
-func replyQueue(t testing.TB, c *Conn) (string, *topology.Consumer, *inbox) {
+func replyQueue(t testing.TB, c *Conn) (string, *consume.Consumer, *inbox) {
 	t.Helper()
 	name := declare(t, c, topology.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Generated: true}).Name
-	m, in := consume(t, c, name, kernel.ConsumerOptions{AutoSettle: true}, 10)
+	m, in := consumeFrom(t, c, name, kernel.ConsumerOptions{AutoSettle: true}, 10)
 	return name, m, in
 }
 

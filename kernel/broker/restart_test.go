@@ -59,7 +59,7 @@ func fillNode(t *testing.T, b *Broker) (consumergroup.Offset, int64) {
 	p.exchange("x", "a.b", "1")
 	p.exchange("amq.direct", "k", "2")
 	p.exchange("", "waiting", "w")
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Accept, 0, 0, 0)
 	kt, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 2, Retention: kernel.RetainWeek})

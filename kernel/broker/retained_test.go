@@ -108,7 +108,7 @@ func TestRetainedPowerLoss(t *testing.T) {
 	crashed := fs.CrashClone(nil)
 	c = connect(t, open(t, "data", func(c *Config) { c.FS = crashed }))
 	wantRetainedAt(t, c, "#", "a/x=49")
-	_, in := consume(t, c, "q", kernel.ConsumerOptions{}, 100)
+	_, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 100)
 	in.wait(t, 50)
 }
 
@@ -118,7 +118,7 @@ func TestRetainedFollowsLogOrder(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	declare(t, c, topology.QueueSpec{Name: "x", Durable: true})
-	_, in := consume(t, c, "x", kernel.ConsumerOptions{}, 100)
+	_, in := consumeFrom(t, c, "x", kernel.ConsumerOptions{}, 100)
 	var wg sync.WaitGroup
 	for i := range 4 {
 		p := publisher(t, connect(t, b))

@@ -421,7 +421,7 @@ func TestTakeoverStorm(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 1000)
+	_, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 1000)
 	in.wait(t, rounds)
 }
 

@@ -58,7 +58,7 @@ func TestDeleteTopicInUse(t *testing.T) {
 	s, _ = sessionOf(t, connect(t, b), "reader", false, time.Hour)
 	gone("$share/news/news", s)
 	declare(t, c, topology.QueueSpec{Name: "news", Durable: true})
-	m, in := consume(t, c, "news", kernel.ConsumerOptions{}, 10)
+	m, in := consumeFrom(t, c, "news", kernel.ConsumerOptions{}, 10)
 	refused("a queue with consumers")
 	publisher(t, c).topic("news", "x")
 	in.wait(t, 1)
@@ -178,7 +178,7 @@ func TestStatus(t *testing.T) {
 	declare(t, c, topology.QueueSpec{Name: "$share/g/q", Durable: true})
 	p := publisher(t, c)
 	p.exchange("", "q", "1")
-	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	m, in := consumeFrom(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	var o status.Totals
 	until(t, "what is held is counted", func() bool { o = b.Status.Totals(soon(t)); return o.Measure.Count(statuspb.Unacked) > 0 })
@@ -251,7 +251,7 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	declare(t, stubborn, topology.QueueSpec{Name: "q", Durable: true})
-	_, in := consume(t, stubborn, "q", kernel.ConsumerOptions{}, 1)
+	_, in := consumeFrom(t, stubborn, "q", kernel.ConsumerOptions{}, 1)
 	go func() {
 		<-asked
 		polite.Close()

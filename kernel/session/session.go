@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/retained"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
@@ -31,14 +32,15 @@ type Request struct {
 // Session is an attachment to a client ID's session. It is safe for concurrent use.
 type Session struct {
 	name
-	s       *Service
-	client  *topology.Client
-	manager sessionpb.ManagerClient
-	holder  *sessionpb.Holder
-	expiry  time.Duration
-	epoch   uint64
-	logName string // kernel.SessionName
-	durable bool
+	s         *Service
+	client    *topology.Client
+	consumers *consume.Set // of the connection
+	manager   sessionpb.ManagerClient
+	holder    *sessionpb.Holder
+	expiry    time.Duration
+	epoch     uint64
+	logName   string // kernel.SessionName
+	durable   bool
 
 	taken    func() // idempotent
 	detached atomic.Bool
@@ -49,7 +51,7 @@ type Session struct {
 	filterBytes int                      // total length of the keys of subs
 	// draining holds the consumers of removed shared subscriptions, oldest first. They get no
 	// new deliveries, but the client can still settle theirs (MQTT 5.0, 3.10.4-3).
-	draining []*topology.Consumer
+	draining []*consume.Consumer
 	resumed  *Resumed // nil once Resume has returned it
 
 	qos2 qos2
@@ -81,10 +83,11 @@ type Ending struct {
 // Attach attaches c to a client ID's session, creating one if it is missing or Clean is set.
 // present reports whether it resumes one. taken, which may be nil and must not block, is called
 // at most once, possibly before Attach returns, when another connection wants the session.
+// The consumers of its subscriptions are added to consumers.
 //
 // Errors: CodeLocked (another user's session), CodeLimit, CodeAccessRefused and CodeInvalidName
 // (the will's topic), CodeUnavailable and CodeUnknown (a data group has no leader).
-func (s *Service) Attach(ctx context.Context, c *topology.Client, req Request, taken func()) (h *Session, present bool, err error) {
+func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *consume.Set, req Request, taken func()) (h *Session, present bool, err error) {
 	if err := kernel.CheckClientID(req.ClientID); err != nil {
 		return nil, false, err
 	}
@@ -94,7 +97,7 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, req Request, t
 	}
 	t := c.Tenant()
 	h = &Session{
-		name: name{t.Name(), req.ClientID}, s: s, client: c, manager: s.manager(t), expiry: req.Expiry,
+		name: name{t.Name(), req.ClientID}, s: s, client: c, consumers: consumers, manager: s.manager(t), expiry: req.Expiry,
 		released: make(chan struct{}), subs: make(map[string]*subscription), taken: func() {},
 	}
 	if taken != nil {
@@ -180,7 +183,7 @@ func (h *Session) Detach(e Ending) {
 		return
 	}
 	h.mu.Lock()
-	var consumers []*topology.Consumer
+	var consumers []*consume.Consumer
 	for _, sub := range h.subs {
 		consumers = append(consumers, h.stopFeed(sub)...)
 	}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/transient"
 )
 
@@ -59,10 +59,10 @@ type subscription struct {
 
 	to       kernel.Receiver // nil without a source
 	live     *transient.Subscription
-	consumer *topology.Consumer
+	consumer *consume.Consumer
 	// retired is the consumer of the replaced subscription. It gets no new deliveries but keeps
 	// its unacked ones.
-	retired *topology.Consumer
+	retired *consume.Consumer
 }
 
 // stored returns the subscription as the manager stores it.
@@ -270,10 +270,10 @@ func mustDetach(err error) bool {
 func (h *Session) join(ctx context.Context, c change) error {
 	sub := c.next
 	opt := kernel.ConsumerOptions{AutoSettle: sub.QoS == 0, Session: h.clientID, Tag: sub.Filter}
-	m, err := h.client.JoinSession(ctx, sub.addr, opt, h.epoch, c.spec.To)
+	m, err := h.consumers.JoinSession(ctx, sub.addr, opt, h.epoch, c.spec.To)
 	for attempt := 1; attempt < joinAttempts && kernel.CodeOf(err) == kernel.CodeNotFound; attempt++ {
 		if err = cmp.Or(h.store(ctx, []change{c}), c.out.Err); err == nil {
-			m, err = h.client.JoinSession(ctx, sub.addr, opt, h.epoch, c.spec.To)
+			m, err = h.consumers.JoinSession(ctx, sub.addr, opt, h.epoch, c.spec.To)
 		}
 	}
 	sub.consumer, c.out.Err = m, err
@@ -316,11 +316,11 @@ func (h *Session) put(sub *subscription) {
 
 // stopFeed ends a subscription's delivery from memory and returns its consumers, which must
 // leave.
-func (h *Session) stopFeed(sub *subscription) []*topology.Consumer {
+func (h *Session) stopFeed(sub *subscription) []*consume.Consumer {
 	if sub.live != nil {
 		h.s.cfg.Transient.Unsubscribe(sub.live)
 	}
-	consumers := slices.DeleteFunc([]*topology.Consumer{sub.retired, sub.consumer}, func(m *topology.Consumer) bool { return m == nil })
+	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(m *consume.Consumer) bool { return m == nil })
 	sub.to = nil
 	sub.live = nil
 	sub.consumer = nil
@@ -328,8 +328,8 @@ func (h *Session) stopFeed(sub *subscription) []*topology.Consumer {
 	return consumers
 }
 
-func leave(consumers []*topology.Consumer) {
-	_ = forEach(consumers, func(_ int, m *topology.Consumer) error {
+func leave(consumers []*consume.Consumer) {
+	_ = forEach(consumers, func(_ int, m *consume.Consumer) error {
 		m.Leave()
 		return nil
 	})
@@ -345,7 +345,7 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 	defer h.mu.Unlock()
 	existed = make([]bool, len(filters))
 	req := &sessionpb.SubscribeRequest{Holder: h.holder}
-	var private []*topology.Consumer
+	var private []*consume.Consumer
 	for i, filter := range filters {
 		sub := h.subs[filter]
 		existed[i] = sub != nil
@@ -369,7 +369,7 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 }
 
 // drain stops consumers and keeps them until the attachment ends.
-func (h *Session) drain(consumers []*topology.Consumer) {
+func (h *Session) drain(consumers []*consume.Consumer) {
 	for _, m := range consumers {
 		m.Drain()
 		limit := h.s.cfg.Limits.Draining

@@ -49,7 +49,7 @@ func (v *processServer) Connections(_ context.Context, req *statuspb.Connections
 		if !matches(req.Name, name) {
 			continue
 		}
-		consumers := c.Consumers()
+		consumers := c.Consumers.List()
 		x := &statuspb.Connection{
 			Id: uint64(c.ID()), Node: v.s.name, Tenant: []byte(identity.Tenant), User: []byte(identity.User), Protocol: string(info.Protocol),
 			Version: info.Version, Name: name, ClientId: []byte(info.ClientID), Remote: NewAddress(info.Remote), Local: NewAddress(info.Local),

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
@@ -43,6 +44,7 @@ type Clients interface {
 // Connection is a connection of this node.
 type Connection struct {
 	*topology.Client
+	Consumers *consume.Set
 	Connected time.Time
 	Closing   bool
 }

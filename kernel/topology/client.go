@@ -29,15 +29,14 @@ type Client struct {
 	operator bool // skips permission checks
 	rights   atomic.Pointer[cachedPermissions]
 
-	done      chan struct{} // closed when Close begins
+	done      chan struct{} // closed by BeginClose
 	closeOnce sync.Once
 	calls     sync.WaitGroup // changes in progress; Add needs mu
 
-	mu        sync.Mutex
-	closed    bool
-	owned     []string // names of exclusive queues, possibly including deleted ones
-	pruneAt   int      // length of owned that triggers pruning
-	consumers kernel.Ordered[Consumer]
+	mu      sync.Mutex
+	closed  bool
+	owned   []string // names of exclusive queues, possibly including deleted ones
+	pruneAt int      // length of owned that triggers pruning
 }
 
 // NewClient returns the client of a connection. id must belong to this process if the client
@@ -83,7 +82,7 @@ func (c *Client) Tenant() *metacache.Tenant { return c.tenant }
 // Counters returns the counters shared by the protocol's connections.
 func (c *Client) Counters() *kernel.TrafficCounters { return c.counters }
 
-// Done returns a channel that is closed when Close begins.
+// Done returns a channel that is closed by BeginClose.
 func (c *Client) Done() <-chan struct{} { return c.done }
 
 // call runs a change, repeating it while it returns errClosed. Close waits for it.
@@ -136,48 +135,37 @@ func (c *Client) own(name string) {
 	c.owned = append(c.owned, name)
 }
 
-// Consumers returns the client's consumers in the order in which they joined.
-func (c *Client) Consumers() []*Consumer {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.consumers.List()
-}
-
-// Revoke applies a change of permissions. It ends the consumers that may no longer read, except
-// those of a session. It returns an error if the connection must close instead.
-func (c *Client) Revoke() error {
+// CheckAccess returns an error if the connection must close because its tenant is deleted or its
+// user may no longer enter it.
+func (c *Client) CheckAccess() error {
 	if c.tenant.Dropped() {
 		return kernel.Errorf(kernel.CodeDropped, "tenant", c.tenant.Name(), "vhost '%s' is deleted", c.tenant.Name())
 	}
 	if c.operator {
 		return nil
 	}
-	if err := c.s.MayEnter(c.identity); err != nil {
-		return err
-	}
-	for _, m := range c.Consumers() {
-		if m.options.Session != "" {
-			continue
-		}
-		if err := c.AllowGroup(m.address); err != nil {
-			m.end(err)
-		}
-	}
-	return nil
+	return c.s.MayEnter(c.identity)
 }
 
-// Close waits for changes in progress, requeues unacked deliveries and deletes the exclusive
-// queues. It is idempotent, and every call waits for completion.
+// IsOperator reports whether the client skips permission checks.
+func (c *Client) IsOperator() bool { return c.operator }
+
+// BeginClose refuses further changes and joins, and waits for those in progress. It is idempotent.
+func (c *Client) BeginClose() {
+	c.mu.Lock()
+	if !c.closed {
+		c.closed = true
+		close(c.done)
+	}
+	c.mu.Unlock()
+	c.calls.Wait()
+}
+
+// Close calls BeginClose and deletes the exclusive queues. It is idempotent, and every call waits
+// for completion.
 func (c *Client) Close() {
 	c.closeOnce.Do(func() {
-		c.mu.Lock()
-		c.closed = true
-		c.mu.Unlock()
-		close(c.done)
-		c.calls.Wait()
-		for _, m := range c.Consumers() {
-			m.Leave()
-		}
+		c.BeginClose()
 		if len(c.owned) == 0 {
 			return
 		}

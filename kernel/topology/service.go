@@ -1,5 +1,5 @@
 // Package topology authorizes and commits changes to tenants, policies, exchanges, bindings,
-// queues, topics and share groups, and joins consumers to share groups.
+// queues, topics and share groups.
 //
 // It keeps no metadata of its own. A change is computed from the local catalog and committed by
 // one controller transaction; the data group leaders then reconcile their stores with the catalog.

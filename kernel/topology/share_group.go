@@ -7,11 +7,9 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // Kafka names a share group by a group ID and a topic (KIP-932). That is the group at
@@ -132,51 +130,6 @@ func (c *Client) OpenShareGroup(spec ShareGroupSpec) error {
 		_, err := c.openShareGroup(ctx, spec, false)
 		return err
 	})
-}
-
-// JoinShareGroup is OpenShareGroup followed by adding a consumer that receives records through
-// StartFetch. tag names it in listings. It returns CodeUnavailable unless this node leads the
-// group, and the consumer ends with that term.
-func (c *Client) JoinShareGroup(spec ShareGroupSpec, tag string) (m *Consumer, err error) {
-	err = c.call(func(ctx context.Context) error {
-		g, err := c.openShareGroup(ctx, spec, true)
-		if err != nil {
-			return err
-		}
-		l, ok := c.s.cfg.Host.Leader(g.topic.Location)
-		if !ok {
-			return rpc.ErrNotLeader
-		}
-		m, err = c.join(ctx, l, g, kernel.ConsumerOptions{Fetches: true, Tag: tag}, 0, nil)
-		return err
-	})
-	return m, err
-}
-
-// StartFetch starts a fetch without blocking. The previous one must have ended. It must
-// not be called concurrently with itself or Acknowledge.
-func (m *Consumer) StartFetch(f kernel.Fetch) {
-	take := f.Take
-	f.Take = func(batch []kernel.Delivery) int {
-		n := take(batch)
-		m.client.counters.Delivered(batch[:n], false)
-		return n
-	}
-	m.Consumer.(datagroup.Fetcher).StartFetch(&f)
-}
-
-// StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
-func (m *Consumer) StopFetch() { m.Consumer.(datagroup.Fetcher).StopFetch() }
-
-// Held returns the number of records that the consumer has not settled.
-func (m *Consumer) Held() int { return m.Consumer.(datagroup.Fetcher).Held() }
-
-// Acknowledge applies acks and sets their Stale fields. wait blocks until they are
-// committed. After an error the consumer is unusable.
-func (m *Consumer) Acknowledge(acks []kernel.Ack) (wait func(context.Context) error, err error) {
-	settled, wait, err := m.Consumer.(datagroup.Fetcher).Acknowledge(acks)
-	m.client.counters.Settled.Add(uint64(settled))
-	return wait, err
 }
 
 // ShareGroupInfo describes one group on one topic.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
@@ -224,7 +225,7 @@ func getMessages(c *call) error {
 
 // acquireMessages acquires messages one at a time, so that messages beyond the size limit
 // are not marked as delivered.
-func (c *call) acquireMessages(m *topology.Consumer, b *getBody, topic string) ([]message, error) {
+func (c *call) acquireMessages(m *consume.Consumer, b *getBody, topic string) ([]message, error) {
 	list, bytes := []message{}, 0
 	for len(list) < int(*b.Count) && bytes < maxGetBytes {
 		before := len(list)

@@ -183,7 +183,7 @@ type client interface {
 	CheckDestinations(list []kernel.Destination) error
 }
 
-// member is the part of topology.Consumer that a channel uses.
+// member is the part of consume.Consumer that a channel uses.
 type member interface {
 	Type() kernel.QueueType
 	Credit(n int)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -74,7 +75,7 @@ type client interface {
 	DeletePartitionOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error
 
 	OpenShareGroup(spec topology.ShareGroupSpec) error
-	JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*topology.Consumer, error)
+	JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*consume.Consumer, error)
 	ShareGroups(name string) []topology.ShareGroupInfo
 	ShareGroupOffsets(name string, topic kernel.TopicID) ([]*datagrouppb.Progress, error)
 	SetShareGroupOffsets(spec topology.ShareGroupSpec, offsets map[int32]int64) error

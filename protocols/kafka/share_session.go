@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consume"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -50,10 +51,10 @@ type shareSession struct {
 // shareTopic is a topic in a share session.
 type shareTopic struct {
 	id         kernel.TopicID
-	partitions []int32            // to fetch from, ascending
-	consumer   *topology.Consumer // nil until it has joined, and after an error
-	count      int32              // number of partitions that the topic is known to have
-	epoch      int32              // leader epoch in which the consumer joined
+	partitions []int32           // to fetch from, ascending
+	consumer   *consume.Consumer // nil until it has joined, and after an error
+	count      int32             // number of partitions that the topic is known to have
+	epoch      int32             // leader epoch in which the consumer joined
 }
 
 // shareError is an error code with its message.

@@ -1,0 +1,133 @@
+package consume
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+)
+
+// Consumer is a connection's consumer of a share group. It counts the connection's traffic, and
+// is safe for concurrent use.
+type Consumer struct {
+	datagroup.Consumer
+	set      *Set
+	counters *kernel.TrafficCounters
+	address  kernel.ShareGroupAddress
+	options  kernel.ConsumerOptions
+	kind     kernel.QueueType
+	location kernel.Location
+	receiver *countingReceiver // nil without a Receiver
+	prefetch atomic.Int64      // see SetPrefetch
+}
+
+// Type returns the queue type at join time, or Classic for an undeclared group.
+func (c *Consumer) Type() kernel.QueueType { return c.kind }
+
+// Location returns the data group that stores the consumer's topic.
+func (c *Consumer) Location() kernel.Location { return c.location }
+
+// Volatile reports whether the records of the consumer's queue end with their process.
+func (c *Consumer) Volatile() bool { return c.location.Process != 0 }
+
+// Address returns the address of the consumer's share group.
+func (c *Consumer) Address() kernel.ShareGroupAddress { return c.address }
+
+// Options returns the options with which the consumer joined, and its current prefetch.
+func (c *Consumer) Options() kernel.ConsumerOptions {
+	opt := c.options
+	opt.Prefetch = int(c.prefetch.Load())
+	return opt
+}
+
+// SetPrefetch changes the prefetch that listings show. The caller enforces it with Credit.
+func (c *Consumer) SetPrefetch(n int) { c.prefetch.Store(int64(n)) }
+
+// Settle implements datagroup.Consumer.
+func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
+	c.countSettled(o, first, last)
+	c.Consumer.Settle(o, partition, first, last)
+}
+
+// Commit implements datagroup.Consumer.
+func (c *Consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
+	for _, a := range acks {
+		c.countSettled(a.Outcome, a.First, a.Last)
+	}
+	return c.Consumer.Commit(ctx, acks)
+}
+
+func (c *Consumer) countSettled(o kernel.Outcome, first, last int64) {
+	if (o == kernel.Accept || o == kernel.Reject) && last >= first {
+		c.counters.Settled.Add(uint64(last-first) + 1)
+	}
+}
+
+// AcceptQoS2 implements datagroup.Consumer.
+func (c *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	c.counters.Settled.Add(1)
+	c.Consumer.AcceptQoS2(id, partition, offset)
+}
+
+// RejectQoS2 implements datagroup.Consumer.
+func (c *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	c.counters.Settled.Add(1)
+	c.Consumer.RejectQoS2(id, partition, offset)
+}
+
+// Acquire implements datagroup.Consumer.
+func (c *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+	return c.Consumer.Acquire(max, func(batch []kernel.Delivery, ready int64) {
+		c.counters.Delivered(batch, c.options.AutoSettle)
+		fn(batch, ready)
+	})
+}
+
+// Leave implements datagroup.Consumer.
+func (c *Consumer) Leave() {
+	c.Consumer.Leave()
+	c.receiver.close()
+	c.set.remove(c)
+}
+
+// Drain is Stop after which the receiver is not told if the share group is deleted.
+func (c *Consumer) Drain() {
+	c.receiver.close()
+	c.Stop()
+}
+
+// end removes the consumer and tells its receiver why.
+func (c *Consumer) end(reason error) {
+	c.Stop()
+	if c.receiver != nil {
+		c.receiver.Ended(reason)
+	}
+	c.Leave()
+}
+
+// StartFetch starts a fetch without blocking. The previous one must have ended. It must
+// not be called concurrently with itself or Acknowledge.
+func (c *Consumer) StartFetch(f kernel.Fetch) {
+	take := f.Take
+	f.Take = func(batch []kernel.Delivery) int {
+		n := take(batch)
+		c.counters.Delivered(batch[:n], false)
+		return n
+	}
+	c.Consumer.(datagroup.Fetcher).StartFetch(&f)
+}
+
+// StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
+func (c *Consumer) StopFetch() { c.Consumer.(datagroup.Fetcher).StopFetch() }
+
+// Held returns the number of records that the consumer has not settled.
+func (c *Consumer) Held() int { return c.Consumer.(datagroup.Fetcher).Held() }
+
+// Acknowledge applies acks and sets their Stale fields. wait blocks until they are
+// committed. After an error the consumer is unusable.
+func (c *Consumer) Acknowledge(acks []kernel.Ack) (wait func(context.Context) error, err error) {
+	settled, wait, err := c.Consumer.(datagroup.Fetcher).Acknowledge(acks)
+	c.counters.Settled.Add(uint64(settled))
+	return wait, err
+}
