@@ -42,7 +42,7 @@ var allowedImports = []struct {
 // adapterImports are the packages whose types appear in the broker's API.
 var adapterImports = []string{
 	"kernel", "kernel/users", "kernel/node/alarm", "kernel/broker", "kernel/consume", "kernel/consumergroup", "kernel/datagroup", "kernel/publish", "metasvc/rpc",
-	"kernel/session", "kernel/status", "kernel/topology", "kernel/metacache", "metasvc/catalogpb", "protocols/listener",
+	"kernel/session", "kernel/status", "kernel/topology", "kernel/metacache", "protocols/listener",
 }
 
 // storeUsers are the only kernel packages that may import the message store. They open it or

@@ -7,7 +7,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
-	"github.com/trivium-mq/trivium/metasvc/catalogpb"
 )
 
 // connectionInfo describes a client connection.
@@ -54,7 +53,7 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 		Name: x.Name, Given: string(x.GivenName), ClientID: string(x.ClientId), Number: x.Id, Node: nodeName(x.Node), VHost: string(x.Tenant),
 		User: string(x.User), By: string(x.User), Mechanism: string(x.Mechanism), State: "running", Type: "network",
 		Channels: len(x.Channels), Consumers: int(x.ConsumerCount), At: x.Connected, Timeout: int(x.Heartbeat),
-		SSL: x.Tls != nil, Client: s.values(x.Properties), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
+		SSL: x.Tls != nil, Client: s.cfg.Mapper.Values(x.KernelProperties()), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
 	}
 	if x.Version != "" {
 		info.Protocol += " " + x.Version
@@ -73,11 +72,6 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 	info.Received, info.ReceivedDetails = counter(x.Traffic, statuspb.BytesIn)
 	info.Sent, info.SentDetails = counter(x.Traffic, statuspb.BytesOut)
 	return info
-}
-
-// values converts encoded arguments to their JSON form.
-func (s *Server) values(args []*catalogpb.Argument) map[string]any {
-	return s.cfg.Mapper.Values(catalogpb.KernelArguments(args))
 }
 
 // connections returns the selected connections that the user may see.

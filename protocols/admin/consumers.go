@@ -49,7 +49,7 @@ func (s *Server) consumerInfo(m *status.Consumer) consumerInfo {
 	x := m.Connection
 	info := consumerInfo{
 		Tag: string(m.Tag), Queue: resourceName{consumedQueue(m), string(x.Tenant)}, AckRequired: !m.AutoSettle, Exclusive: m.Exclusive,
-		Prefetch: int(m.Prefetch), Activity: "unknown", Arguments: s.values(m.Arguments), Protocol: x.Protocol,
+		Prefetch: int(m.Prefetch), Activity: "unknown", Arguments: s.cfg.Mapper.Values(m.KernelArguments()), Protocol: x.Protocol,
 		Channel: channelRef{Name: channelName(x, m.Channel), Number: int(m.Channel), Connection: x.Name, Node: nodeName(x.Node), User: string(x.User)},
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(x.Remote)
