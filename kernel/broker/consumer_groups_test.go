@@ -6,7 +6,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -81,7 +80,7 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 	b := open(t, t.TempDir())
 	coordinatorEpoch(t, b, "/")
 	l, _ := b.host.Leader(kernel.Location{Group: 1})
-	_, err := l.Store().BeginPut(l.Term()+1, []store.KV{{Key: []byte("x")}})
+	_, err := l.Store().BeginPut(l.Term()+1, []kernel.KV{{Key: []byte("x")}})
 	wantCode(t, err, kernel.CodeUnavailable)
 }
 

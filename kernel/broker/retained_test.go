@@ -233,10 +233,10 @@ func TestStartWithManyRetained(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
-	var puts []store.KV
+	var puts []kernel.KV
 	for i := range n {
 		name := fmt.Sprintf("site/%d/temperature", i)
-		puts = append(puts, store.KV{Key: retained.Key(retained.Scope(c.Tenant()), name), Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
+		puts = append(puts, kernel.KV{Key: retained.Key(retained.Scope(c.Tenant()), name), Value: retained.AppendMessage(nil, &kernel.Record{Key: []byte(name), Value: []byte("21.5")})})
 		if len(puts) == 1000 {
 			if err := homeStore(t, c).Put(soon(t), puts); err != nil {
 				t.Fatal(err)

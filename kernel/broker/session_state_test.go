@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
@@ -64,7 +63,7 @@ func TestSessionWithoutOwner(t *testing.T) {
 	b := open(t, dir)
 	value, err := proto.Marshal(&sessionpb.Session{Epoch: 1, Since: 1, Durable: true, Expiry: int64(time.Hour)})
 	must(t, err)
-	must(t, sessionStore(t, b).Put(soon(t), []store.KV{{Key: []byte("s//\x00old"), Value: value}}))
+	must(t, sessionStore(t, b).Put(soon(t), []kernel.KV{{Key: []byte("s//\x00old"), Value: value}}))
 	shut(t, b)
 	b = open(t, dir)
 	s, present := attach(t, userOf(t, b, "alice", ".*", ".*", ".*"), "old", false, time.Hour)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -90,9 +89,9 @@ func (s *Service) DeletePartitionOffsets(by Epoch, group string, offsets []Offse
 	if err != nil {
 		return err
 	}
-	var keys []store.KV
+	var keys []kernel.KV
 	for _, o := range s.encodeOffsets(offsets) {
-		keys = append(keys, store.KV{Key: offsetKey(e.tenant, group, o)})
+		keys = append(keys, kernel.KV{Key: offsetKey(e.tenant, group, o)})
 	}
 	return e.store.put(keys)
 }
@@ -139,7 +138,7 @@ func (s *Service) PutMetadata(ctx context.Context, by Epoch, group string, value
 	if !e.store.leader.Store().HasSpace(len(value)) {
 		return kernel.Errorf(kernel.CodePressure, "", "", "no disk space for consumer group metadata")
 	}
-	return e.store.leader.Put(ctx, []store.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}})
+	return e.store.leader.Put(ctx, []kernel.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}})
 }
 
 // StoredGroups returns the names of the groups that have offsets, and of up to 10,000 groups

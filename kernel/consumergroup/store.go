@@ -14,7 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 )
 
@@ -79,7 +78,7 @@ type state struct {
 }
 
 // put writes entries in the leader's term. It waits for at most commitTimeout.
-func (st *state) put(entries []store.KV) error {
+func (st *state) put(entries []kernel.KV) error {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -89,7 +88,7 @@ func (st *state) put(entries []store.KV) error {
 }
 
 func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error {
-	entries := make([]store.KV, len(offsets))
+	entries := make([]kernel.KV, len(offsets))
 	for i, o := range offsets {
 		if len(o.Metadata) > MaxOffsetMetadata {
 			return kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "the metadata is longer than %d bytes", MaxOffsetMetadata)
@@ -98,7 +97,7 @@ func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 		if err != nil {
 			return err
 		}
-		entries[i] = store.KV{Key: offsetKey(t, group, o), Value: value}
+		entries[i] = kernel.KV{Key: offsetKey(t, group, o), Value: value}
 	}
 	return st.put(entries)
 }

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/consumergroup/consumergrouppb"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -73,10 +73,10 @@ func topicDeleted(state *catalog.State, o *pb.Offset) bool {
 
 // deleteKeys deletes the matching keys that start with prefix.
 func (st *state) deleteKeys(prefix []byte, match func(key, value []byte) bool) error {
-	var keys []store.KV
+	var keys []kernel.KV
 	err := st.leader.Store().Iterate(prefix, func(key, value []byte) error {
 		if match(key, value) {
-			keys = append(keys, store.KV{Key: bytes.Clone(key)})
+			keys = append(keys, kernel.KV{Key: bytes.Clone(key)})
 		}
 		return st.leader.Context().Err()
 	})

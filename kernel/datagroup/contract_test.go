@@ -77,7 +77,7 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 		{Targets: testTargets, Record: &kernel.Record{Key: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "\xff"}}}},
 		{
 			Key:  kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Atomic: true, ID: kernel.DedupID{4}},
-			Puts: []KV{{Key: []byte("deleted")}, {Key: []byte("empty"), Value: []byte{}}},
+			Puts: []kernel.KV{{Key: []byte("deleted")}, {Key: []byte("empty"), Value: []byte{}}},
 		},
 	} {
 		q.depose(group1)

@@ -68,7 +68,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		copy(a.Key.ID[:], k.Id)
 	}
 	for _, kv := range msg.Puts {
-		a.Puts = append(a.Puts, KV{Key: kv.Key, Value: kv.Value})
+		a.Puts = append(a.Puts, kernel.KV{Key: kv.Key, Value: kv.Value})
 	}
 	return a, nil
 }

@@ -53,13 +53,10 @@ type Append struct {
 	// provides the offset of the outcome; the others get it if the first does.
 	Batch []byte
 	Key   kernel.IdempotencyKey
-	Puts  []KV
+	Puts  []kernel.KV
 	// More is kernel.PublishOptions.More.
 	More bool
 }
-
-// KV is a write to a data group's key-value state. A nil Value deletes the key.
-type KV struct{ Key, Value []byte }
 
 // JoinRequest describes a new consumer.
 type JoinRequest struct {

@@ -54,7 +54,7 @@ func testConfig(t *testing.T, id, dir string) Config {
 		OnFailure:     func(error) {},
 		OnLead:        func(uint32, *store.Replica, uint64) {},
 		OnYield:       func(context.Context, uint32) func() { return func() {} },
-		OnKV:          func(uint32, uint64, []store.KV) {},
+		OnKV:          func(uint32, uint64, []kernel.KV) {},
 		OnDeadLetters: func(uint32, *store.DeadLetterBatch) { t.Error("unexpected dead letters") },
 		OnCorruption:  func(uint32, kernel.TopicID, int32, store.CorruptRange) { t.Error("unexpected corruption") },
 	}
@@ -179,7 +179,7 @@ func put(t *testing.T, nodes []*Node, groups uint32, key string) {
 	for id := uint32(1); id <= groups; id++ {
 		until(t, func() error {
 			for _, n := range nodes {
-				if replica, ok := n.Replica(id); ok && replica.Put(t.Context(), []store.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
+				if replica, ok := n.Replica(id); ok && replica.Put(t.Context(), []kernel.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
 					return nil
 				}
 			}

@@ -61,7 +61,7 @@ type Config struct {
 	OnYield func(ctx context.Context, group uint32) (resume func())
 	// OnDeadLetters, OnKV and OnCorruption are the callbacks of store.Config.
 	OnDeadLetters func(group uint32, b *store.DeadLetterBatch)
-	OnKV          func(group uint32, index uint64, written []store.KV)
+	OnKV          func(group uint32, index uint64, written []kernel.KV)
 	OnCorruption  func(group uint32, topic kernel.TopicID, partition int32, bad store.CorruptRange)
 }
 

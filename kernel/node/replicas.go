@@ -162,7 +162,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 				n.cfg.OnDeadLetters(id, b)
 			}
 		},
-		Watch: func(index uint64, written []store.KV) {
+		Watch: func(index uint64, written []kernel.KV) {
 			if n.awaitStart() {
 				n.cfg.OnKV(id, index, written)
 			}

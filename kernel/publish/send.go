@@ -21,7 +21,7 @@ import (
 type step struct {
 	*target
 	key  kernel.IdempotencyKey
-	puts []datagroup.KV
+	puts []kernel.KV
 }
 
 // send stores a record in a route's targets and offers it to non-durable subscribers.
@@ -134,7 +134,7 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 		i, p.steps = len(p.steps), append(p.steps, step{target: &target{location: home, group: p.s.cfg.Groups.Group(home)}})
 	}
 	p.steps[0], p.steps[i] = p.steps[i], p.steps[0]
-	p.steps[0].puts = []datagroup.KV{put}
+	p.steps[0].puts = []kernel.KV{put}
 	return nil
 }
 

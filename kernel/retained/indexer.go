@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 // indexer indexes the retained messages of one data group for one term of its leader.
@@ -66,7 +64,7 @@ func (st *indexer) load() error {
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		if _, deleted := st.deleted[string(key)]; !deleted {
-			st.write(index, store.KV{Key: key, Value: value})
+			st.write(index, kernel.KV{Key: key, Value: value})
 		}
 		return st.ctx.Err()
 	})
@@ -101,7 +99,7 @@ func (st *indexer) all() map[string]*Index {
 }
 
 // apply updates the indexes from writes in log order.
-func (st *indexer) apply(index uint64, written []store.KV) {
+func (st *indexer) apply(index uint64, written []kernel.KV) {
 	for _, kv := range written {
 		if IsKey(kv.Key) {
 			st.mu.Lock()
@@ -112,7 +110,7 @@ func (st *indexer) apply(index uint64, written []store.KV) {
 }
 
 // write indexes one write. st.mu is held.
-func (st *indexer) write(index uint64, kv store.KV) {
+func (st *indexer) write(index uint64, kv kernel.KV) {
 	scope, topic, message, err := ParseEntry(kv.Key, kv.Value)
 	if err != nil {
 		st.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
@@ -137,7 +135,7 @@ func (st *indexer) write(index uint64, kv store.KV) {
 
 // delete removes a topic from x, which may be nil. topic is empty if the key is hashed. st.mu
 // is held.
-func (st *indexer) delete(x *Index, topic string, kv store.KV) {
+func (st *indexer) delete(x *Index, topic string, kv kernel.KV) {
 	upTo := kv.UpTo
 	if upTo == 0 {
 		upTo = math.MaxUint64
@@ -161,7 +159,7 @@ func (st *indexer) delete(x *Index, topic string, kv store.KV) {
 
 // checkLimits returns CodeLimit if a write would take its tenant beyond the limits. Writes in
 // flight do not count, nor do messages that are not loaded yet.
-func (st *indexer) checkLimits(puts []datagroup.KV) error {
+func (st *indexer) checkLimits(puts []kernel.KV) error {
 	limits := &st.s.cfg.Limits
 	for _, kv := range puts {
 		if kv.Value == nil || !IsKey(kv.Key) {

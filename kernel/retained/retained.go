@@ -16,9 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/retained/retainedpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -73,12 +71,12 @@ func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), stores: make(map[uint32]*indexer)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.unwatch = cfg.View.Watch(s.watch)
-	cfg.Host.OnKV(func(group uint32, index uint64, written []store.KV) {
+	cfg.Host.OnKV(func(group uint32, index uint64, written []kernel.KV) {
 		if st := s.store(group); st != nil {
 			st.apply(index, written)
 		}
 	})
-	cfg.Host.OnPut(func(loc kernel.Location, puts []datagroup.KV) error {
+	cfg.Host.OnPut(func(loc kernel.Location, puts []kernel.KV) error {
 		if st := s.store(loc.Group); st != nil {
 			return st.checkLimits(puts)
 		}
@@ -165,7 +163,7 @@ func Scope(t *metacache.Tenant) string { return t.Name() + "@" + strconv.FormatU
 // Put returns the write to the tenant's home group that retains r, or that deletes the topic's
 // message if r is empty. The leader refuses it with CodeLimit beyond the Limits. Errors:
 // CodeInvalidName.
-func Put(t *metacache.Tenant, name string, r *kernel.Record) (kv datagroup.KV, err error) {
+func Put(t *metacache.Tenant, name string, r *kernel.Record) (kv kernel.KV, err error) {
 	if err := CheckTopic(name); err != nil {
 		return kv, err
 	}

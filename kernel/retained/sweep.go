@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -93,9 +92,9 @@ func (st *indexer) expire(scope string, x *Index) (next int64, err error) {
 		if len(list) == 0 {
 			return next, nil
 		}
-		gone := make([]store.KV, len(list))
+		gone := make([]kernel.KV, len(list))
 		for i, e := range list {
-			gone[i] = store.KV{Key: Key(scope, e.Name), UpTo: e.Index}
+			gone[i] = kernel.KV{Key: Key(scope, e.Name), UpTo: e.Index}
 		}
 		if err := st.put(gone); err != nil {
 			for _, e := range list {
@@ -118,9 +117,9 @@ func (st *indexer) dropScope(scope string) error {
 		return nil
 	}
 	for {
-		var gone []store.KV
+		var gone []kernel.KV
 		err := st.leader.Store().Iterate(TenantPrefix(scope), func(key, _ []byte) error {
-			gone = append(gone, store.KV{Key: bytes.Clone(key)})
+			gone = append(gone, kernel.KV{Key: bytes.Clone(key)})
 			if len(gone) == sweepBatch {
 				return kv.ErrStop
 			}
@@ -146,7 +145,7 @@ func (st *indexer) dropScope(scope string) error {
 	return nil
 }
 
-func (st *indexer) put(writes []store.KV) error {
+func (st *indexer) put(writes []kernel.KV) error {
 	ctx, cancel := context.WithTimeout(st.ctx, rpc.Timeout)
 	defer cancel()
 	return st.leader.Put(ctx, writes)

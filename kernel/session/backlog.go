@@ -31,12 +31,12 @@ func (m *manager) limitBacklogs() {
 			topics[g.Spec.Topic] = append(topics[g.Spec.Topic], g)
 		}
 	}
-	var puts []store.KV
+	var puts []kernel.KV
 	marks := make(map[kernel.TopicID]*sessionpb.Marks)
 	err := m.store.Iterate([]byte(marksPrefix), func(key, value []byte) error {
 		id := kernelpb.TopicID(key[len(marksPrefix):])
 		if topics[id] == nil {
-			puts = append(puts, store.KV{Key: marksKey(id)})
+			puts = append(puts, kernel.KV{Key: marksKey(id)})
 			return nil
 		}
 		marks[id] = &sessionpb.Marks{}
@@ -56,7 +56,7 @@ func (m *manager) limitBacklogs() {
 
 // limitBacklog applies the limits to the backlogs on one topic, and returns the write that
 // updates its time marks, if they change.
-func (m *manager) limitBacklog(id kernel.TopicID, groups []store.ShareGroupInfo, stored []*sessionpb.Marks_Mark) ([]store.KV, error) {
+func (m *manager) limitBacklog(id kernel.TopicID, groups []store.ShareGroupInfo, stored []*sessionpb.Marks_Mark) ([]kernel.KV, error) {
 	now, age := m.cfg.Now().UnixMilli(), m.cfg.Limits.BacklogAge.Milliseconds()
 	cuts, err := m.store.SizeOffsets(id, m.cfg.Limits.BacklogBytes)
 	if cuts == nil {
@@ -78,7 +78,7 @@ func (m *manager) limitBacklog(id kernel.TopicID, groups []store.ShareGroupInfo,
 	for part, end := range m.store.Ends(id) {
 		mark.Ends[uint64(part)] = end
 	}
-	return []store.KV{encode(marksKey(id), &sessionpb.Marks{Marks: append(marks, mark)})}, err
+	return []kernel.KV{encode(marksKey(id), &sessionpb.Marks{Marks: append(marks, mark)})}, err
 }
 
 // logExpiredBacklog logs the messages that an expired session has not received. The store counts

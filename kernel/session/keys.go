@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
 
@@ -63,11 +62,11 @@ func (n name) address(sub *sessionpb.Subscription) kernel.ShareGroupAddress {
 func marksKey(topic kernel.TopicID) []byte { return append([]byte(marksPrefix), topic[:]...) }
 
 // encode returns the write that stores m under key.
-func encode(key []byte, m proto.Message) store.KV {
+func encode(key []byte, m proto.Message) kernel.KV {
 	// A nil value would delete the key. Only a string with invalid UTF-8 can fail, and the
 	// string fields hold constants.
 	value, _ := proto.MarshalOptions{}.MarshalAppend([]byte{}, m)
-	return store.KV{Key: key, Value: value}
+	return kernel.KV{Key: key, Value: value}
 }
 
 func decode(key, value []byte, m proto.Message) error {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
@@ -84,7 +85,7 @@ func (m *manager) run() {
 	defer m.cfg.View.Watch(m.watch)()
 	defer m.stopTimers()
 	// Writes apply in order, so one more shows that all earlier ones have been applied.
-	if !m.retry(func() error { return m.leader.Put(m.ctx, []store.KV{{Key: []byte(sessionPrefix)}}) }) {
+	if !m.retry(func() error { return m.leader.Put(m.ctx, []kernel.KV{{Key: []byte(sessionPrefix)}}) }) {
 		return
 	}
 	close(m.ready)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
@@ -102,7 +101,7 @@ func (r *record) dropMessage(err error) {
 
 // flush commits the record with more, and then publishes its outbox in order. A message that
 // cannot be published yet stays in the outbox and is not an error.
-func (r *record) flush(more ...store.KV) error {
+func (r *record) flush(more ...kernel.KV) error {
 	if err := r.commit(more...); err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
 
@@ -40,12 +39,12 @@ func (r *record) read() error {
 }
 
 // commit stores the record, if it has changed, together with more.
-func (r *record) commit(more ...store.KV) error {
+func (r *record) commit(more ...kernel.KV) error {
 	if !r.dirty && len(more)+len(r.entry.unsaved) == 0 {
 		return nil
 	}
 	for {
-		put := store.KV{Key: r.key()}
+		put := kernel.KV{Key: r.key()}
 		if r.Epoch != 0 || len(r.Outbox) > 0 {
 			put = encode(put.Key, r.Session)
 		}
@@ -171,7 +170,7 @@ func (r *record) end() {
 
 // remove deletes the share groups, QoS 2 state and subscriptions of an ended session, and then
 // clears the record. It returns writes for the next commit.
-func (r *record) remove() (deletes []store.KV, err error) {
+func (r *record) remove() (deletes []kernel.KV, err error) {
 	subs, err := r.subscriptions()
 	if err != nil {
 		return nil, err
@@ -192,7 +191,7 @@ func (r *record) remove() (deletes []store.KV, err error) {
 	size := 0
 	for _, sub := range subs {
 		key := r.subscriptionKey(sub.Filter)
-		deletes = append(deletes, store.KV{Key: key})
+		deletes = append(deletes, kernel.KV{Key: key})
 		size += len(key)
 		if size >= deleteBatch {
 			if err := r.commit(deletes...); err != nil {
@@ -207,7 +206,7 @@ func (r *record) remove() (deletes []store.KV, err error) {
 
 // settle stores the record and does the work that it lists.
 func (r *record) settle() error {
-	var deletes []store.KV
+	var deletes []kernel.KV
 	if r.Ended {
 		var err error
 		if deletes, err = r.remove(); err != nil {

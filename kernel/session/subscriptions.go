@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/topology"
@@ -49,13 +48,13 @@ func (r *record) lookup(subs []*sessionpb.Subscription) ([]*sessionpb.Subscripti
 
 // replace stores next[i] in place of old[i]. Either may be nil.
 func (r *record) replace(old, next []*sessionpb.Subscription) error {
-	var puts []store.KV
+	var puts []kernel.KV
 	for i := range old {
 		switch {
 		case proto.Equal(old[i], next[i]):
 		case next[i] == nil:
 			r.Subscriptions--
-			puts = append(puts, store.KV{Key: r.subscriptionKey(old[i].Filter)})
+			puts = append(puts, kernel.KV{Key: r.subscriptionKey(old[i].Filter)})
 		default:
 			if old[i] == nil {
 				r.Subscriptions++

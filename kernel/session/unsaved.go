@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
 // Clients must be able to connect and consume while the disk is too full for key-value writes,
@@ -18,11 +17,11 @@ import (
 const savePause = 5 * time.Second
 
 // put stores the session's unsaved writes and then puts.
-func (r *record) put(puts []store.KV) error {
+func (r *record) put(puts []kernel.KV) error {
 	e, size := r.entry, 0
-	var all []store.KV
+	var all []kernel.KV
 	for key, value := range e.unsaved {
-		all = append(all, store.KV{Key: []byte(key), Value: value})
+		all = append(all, kernel.KV{Key: []byte(key), Value: value})
 	}
 	all = append(all, puts...) // the last write of a key wins
 	// The caller's context is not used, because the lock must be held until the outcome is known.

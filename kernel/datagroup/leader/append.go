@@ -155,25 +155,17 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 	case l.ctx.Err() != nil:
 		return rpc.ErrNotLeader
 	case r == nil:
-		return l.store.AppendWithKV(nil, a.Record, storePuts(a.Puts), a.Key, done, token)
+		return l.store.AppendWithKV(nil, a.Record, a.Puts, a.Key, done, token)
 	case a.Batch != nil:
 		return l.store.AppendBatch(r.parts[0], a.Batch, done, token, r.parts[1:]...)
 	case len(a.Puts) > 0:
-		return l.store.AppendWithKV(r.set, a.Record, storePuts(a.Puts), a.Key, done, token)
+		return l.store.AppendWithKV(r.set, a.Record, a.Puts, a.Key, done, token)
 	case a.Key != kernel.IdempotencyKey{}:
 		return l.store.AppendIdempotent(r.set, a.Record, a.Key, done, token)
 	case a.More:
 		return l.store.AppendMore(r.set, a.Record, done, token)
 	}
 	return l.store.Append(r.set, a.Record, done, token)
-}
-
-func storePuts(puts []datagroup.KV) []store.KV {
-	out := make([]store.KV, len(puts))
-	for i, kv := range puts {
-		out[i] = store.KV{Key: kv.Key, Value: kv.Value}
-	}
-	return out
 }
 
 // delay queues a copy of an append.
@@ -188,7 +180,7 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	}
 	d.Batch, d.Puts = clone(a.Batch), slices.Clone(a.Puts)
 	for i, kv := range a.Puts {
-		d.Puts[i] = datagroup.KV{Key: clone(kv.Key), Value: clone(kv.Value)}
+		d.Puts[i] = kernel.KV{Key: clone(kv.Key), Value: clone(kv.Value)}
 	}
 	if r := a.Record; r != nil {
 		d.Record = &kernel.Record{Key: clone(r.Key), Value: clone(r.Value), Timestamp: r.Timestamp, Headers: make([]kernel.Header, len(r.Headers))}

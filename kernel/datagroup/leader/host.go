@@ -59,9 +59,9 @@ type Host struct {
 	router        *rpc.Router
 	groups        *datagroup.Client
 	onLead        []func(*Leader)
-	onKV          []func(group uint32, index uint64, kvs []store.KV)
+	onKV          []func(group uint32, index uint64, kvs []kernel.KV)
 	onDeadLetters func(*store.DeadLetterBatch)
-	onPut         []func(kernel.Location, []datagroup.KV) error
+	onPut         []func(kernel.Location, []kernel.KV) error
 	onIdle        func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error
 
 	mu       sync.Mutex // acquired before Leader.mu
@@ -94,7 +94,7 @@ func NewHost(cfg Config) *Host {
 func (h *Host) OnLead(fn func(*Leader)) { h.onLead = append(h.onLead, fn) }
 
 // OnKV adds a hook for the key-value writes that any replica applies; see store.Config.Watch.
-func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []store.KV)) {
+func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []kernel.KV)) {
 	h.onKV = append(h.onKV, fn)
 }
 
@@ -102,7 +102,7 @@ func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []store.KV)) {
 func (h *Host) OnDeadLetters(fn func(*store.DeadLetterBatch)) { h.onDeadLetters = fn }
 
 // OnPut adds a check of the Puts of an append. Its error rejects the append. fn must not block.
-func (h *Host) OnPut(fn func(kernel.Location, []datagroup.KV) error) { h.onPut = append(h.onPut, fn) }
+func (h *Host) OnPut(fn func(kernel.Location, []kernel.KV) error) { h.onPut = append(h.onPut, fn) }
 
 // OnIdle sets the hook that deletes a share group from the catalog, unless it is missing or its
 // creation revision differs. The Reason says whether the hook may still keep it. After an error
@@ -132,7 +132,7 @@ func (h *Host) Lead(group uint32, store *store.Replica, term uint64) {
 }
 
 // Written calls the OnKV hooks.
-func (h *Host) Written(group uint32, index uint64, kvs []store.KV) {
+func (h *Host) Written(group uint32, index uint64, kvs []kernel.KV) {
 	for _, fn := range h.onKV {
 		fn(group, index, kvs)
 	}

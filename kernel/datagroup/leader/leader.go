@@ -113,7 +113,7 @@ func (l *Leader) Term() uint64 { return l.term }
 func (l *Leader) Store() *store.Replica { return l.store }
 
 // Put durably writes key-value state, all entries or none, unless the term has ended.
-func (l *Leader) Put(ctx context.Context, kvs []store.KV) error {
+func (l *Leader) Put(ctx context.Context, kvs []kernel.KV) error {
 	wait, err := l.store.BeginPut(l.term, kvs)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func TestBackupRetainsFiles(t *testing.T) {
 	defer n.close(g)
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 	index, err := g.Checkpoint(soon(t))
 	must(t, err)
 	b, err := g.Backup(soon(t), index)
@@ -32,7 +32,7 @@ func TestBackupRetainsFiles(t *testing.T) {
 		parts, _ := queue(t, g, 2, 1, kernel.RetainDay)
 		for i := range uint64(4) {
 			publish(t, g, g.Targets(parts...), 100*i, 100*i+100)
-			must(t, g.Put(soon(t), []KV{{Key: fmt.Append(nil, "k", i), Value: make([]byte, 4<<10)}}))
+			must(t, g.Put(soon(t), []kernel.KV{{Key: fmt.Append(nil, "k", i), Value: make([]byte, 4<<10)}}))
 			_, err := g.Checkpoint(soon(t))
 			must(t, err)
 			must(t, g.awaitFlush(soon(t)))

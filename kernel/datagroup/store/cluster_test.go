@@ -30,7 +30,7 @@ func TestLeaderChange(t *testing.T) {
 	s.wait(t, 100)
 	m.Settle(kernel.Accept, 0, 0, 49)
 	g.finish()
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 
 	c.net.Isolate(c.peers[old].ID)
 	a := newAnswers()
@@ -71,10 +71,10 @@ func TestRestore(t *testing.T) {
 	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}, {Key: []byte("gone"), Value: []byte("v")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}, {Key: []byte("gone"), Value: []byte("v")}}))
 	g.snapshots.ProposeFlush()
 	awaitCheckpoint(t, g)
-	must(t, g.Put(soon(t), []KV{{Key: []byte("gone")}, {Key: []byte("l"), Value: []byte("w")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("gone")}, {Key: []byte("l"), Value: []byte("w")}}))
 	g.snapshots.ProposeFlush()
 	var records uint64
 	for g.Metrics().Checkpoints.Load() < 3 {
@@ -95,7 +95,7 @@ func TestRestore(t *testing.T) {
 	m := join(t, f, oldID, kernel.ConsumerOptions{}, s)
 	old, err := f.Partition(oldParts[0])
 	must(t, err)
-	must(t, f.Put(soon(t), []KV{{Key: []byte("other"), Value: []byte("x")}}))
+	must(t, f.Put(soon(t), []kernel.KV{{Key: []byte("other"), Value: []byte("x")}}))
 	from := kvstate.New(nil, 1, n.fs, "data/p1")
 	store.Attach(func(m checkpoint.Meta, payload io.Reader) ([]string, error) {
 		names, _, err := snapshot.Attached(from, m, payload)

@@ -41,7 +41,7 @@ type Config struct {
 	// Watch receives KV writes, including replayed ones, in log order: after Get sees them
 	// and before they are confirmed. The slices are valid only during the call, which must
 	// not block or call the group. It may be nil.
-	Watch func(index uint64, written []KV)
+	Watch func(index uint64, written []kernel.KV)
 	// OnDeadLetters publishes a batch of dead letters and calls Done for each, from any
 	// goroutine. It runs on its own goroutine. If nil, dead letters are dropped.
 	OnDeadLetters func(*DeadLetterBatch)

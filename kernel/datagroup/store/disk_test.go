@@ -132,7 +132,7 @@ func TestLowDisk(t *testing.T) {
 		t.Errorf("Purge = %d, %v, want 10", purged, err)
 	}
 	must(t, g.DropTopic(soon(t), topicN(2), 1))
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 
 	fs.SetFree(floor) // hysteresis: reaching the limit does not clear the alarm
 	g.tick()
@@ -187,7 +187,7 @@ func TestLowDiskIsFreed(t *testing.T) {
 	consume(t, g, id, int(count))
 	for try := 0; ; try++ {
 		g.tick()
-		must(t, g.Put(soon(t), []KV{{Key: []byte("k")}})) // waits for the tick's proposals
+		must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k")}})) // waits for the tick's proposals
 		names, err := fs.List("data/p1/segments")
 		must(t, err)
 		if len(names) == 0 {

@@ -39,8 +39,8 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id ShareGroup
 		publish(t, g, g.Targets(parts...), uint64(records), uint64(records+10))
 		records += 10
 		key, value := fmt.Sprint("key ", i%40), fmt.Sprint("value ", i)
-		must(t, g.Put(soon(t), []KV{{Key: []byte(key), Value: []byte(value)}, {Key: []byte("gone"), Value: []byte("x")}}))
-		must(t, g.Put(soon(t), []KV{{Key: []byte("gone")}}))
+		must(t, g.Put(soon(t), []kernel.KV{{Key: []byte(key), Value: []byte(value)}, {Key: []byte("gone"), Value: []byte("x")}}))
+		must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("gone")}}))
 		keys[key] = value
 		waitForFlushes(t, g)
 	}
@@ -52,7 +52,7 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id ShareGroup
 	for n.close(g); !distinct(); n.close(g) {
 		g = n.open()
 		keys["last"] += "x"
-		must(t, g.Put(soon(t), []KV{{Key: []byte("last"), Value: []byte(keys["last"])}}))
+		must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("last"), Value: []byte(keys["last"])}}))
 		g.snapshots.ProposeFlush()
 		awaitCheckpoint(t, g)
 	}
@@ -140,11 +140,11 @@ func TestKVDeltas(t *testing.T) {
 	g := n.open()
 	want := map[string]string{}
 	put := func(from, to int, mark byte) {
-		var list []KV
+		var list []kernel.KV
 		for i := from; i < to; i++ {
 			key, value := fmt.Sprintf("key %06d", i%keys), bytes.Repeat([]byte{mark}, size)
 			want[key] = string(value)
-			list = append(list, KV{Key: []byte(key), Value: value})
+			list = append(list, kernel.KV{Key: []byte(key), Value: value})
 		}
 		must(t, g.Put(soon(t), list))
 	}
@@ -173,7 +173,7 @@ func TestKVDeltas(t *testing.T) {
 		put(i*100, i*100+100, byte('b'+i%20))
 		if i%10 == 0 {
 			key := fmt.Sprintf("key %06d", i*100%keys)
-			must(t, g.Put(soon(t), []KV{{Key: []byte(key)}}))
+			must(t, g.Put(soon(t), []kernel.KV{{Key: []byte(key)}}))
 			delete(want, key)
 		}
 		chain := checkpoint()

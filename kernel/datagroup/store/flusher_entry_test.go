@@ -46,7 +46,7 @@ func TestFlushIncludesEntireEntry(t *testing.T) {
 			}
 		},
 		func() {
-			if err := g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}); err != nil {
+			if err := g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}); err != nil {
 				t.Error(err)
 			}
 		})

@@ -19,7 +19,7 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	publish(t, g, g.Targets(parts...), 0, 100)
 	value := bytes.Repeat([]byte("v"), 16<<10)
 	for i := range 2 * finalFlushBytes / len(value) {
-		must(t, g.Put(soon(t), []KV{{Key: fmt.Append(nil, "k/", i), Value: value}}))
+		must(t, g.Put(soon(t), []kernel.KV{{Key: fmt.Append(nil, "k/", i), Value: value}}))
 	}
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)

@@ -136,7 +136,7 @@ func (p *pinsim) publish(n int) {
 		g.AppendIdempotent(set, r, once, done, 0) //nolint:errcheck
 	} else {
 		done.keyed = true
-		g.AppendWithKV(set, r, []KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, once, done, 0) //nolint:errcheck
+		g.AppendWithKV(set, r, []kernel.KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, once, done, 0) //nolint:errcheck
 	}
 }
 

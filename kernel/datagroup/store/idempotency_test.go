@@ -128,7 +128,7 @@ func TestDroppedPublishWritesNoKeys(t *testing.T) {
 		key, a := []byte{byte(i)}, newAnswers()
 		for token, epoch := range []uint64{2, 2, 1} {
 			once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Epoch: epoch}
-			must(t, g.AppendWithKV(set, numbered(1), []KV{{Key: key, Value: []byte{byte(token)}}}, once, a, uint64(token)))
+			must(t, g.AppendWithKV(set, numbered(1), []kernel.KV{{Key: key, Value: []byte{byte(token)}}}, once, a, uint64(token)))
 		}
 		results := a.wait(t, 3)
 		must(t, errors.Join(results[0].Err, results[1].Err))

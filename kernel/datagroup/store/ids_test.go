@@ -251,7 +251,7 @@ func TestDedupFullQueue(t *testing.T) {
 	wantEnds(t, g, []PartitionID{part, others[0]}, 2, 1)
 	a := newAnswers()
 	must(t, g.AppendIdempotent(all, numbered(7), named("c"), a, 7))
-	must(t, g.AppendWithKV(only, numbered(8), []KV{{Key: []byte("k"), Value: []byte("v")}}, named("a"), a, 8))
+	must(t, g.AppendWithKV(only, numbered(8), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}, named("a"), a, 8))
 	if res := a.wait(t, 2); !IsQueueFull(res[7].Err) || res[8].Err != nil {
 		t.Fatalf("publish results = %+v, want queue full for 7 and success for 8", res)
 	}

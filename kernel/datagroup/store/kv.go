@@ -17,7 +17,7 @@ const maxKey = 16 << 10
 // Put writes keyed state: all entries or none, durable when it returns. The
 // last writer wins. CodeUnavailable: also when the disk is full. CodeUnknown as for
 // every command; it may be repeated.
-func (rep *Replica) Put(ctx context.Context, entries []KV) error {
+func (rep *Replica) Put(ctx context.Context, entries []kernel.KV) error {
 	if err := rep.checkPut(entries); err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func (rep *Replica) Put(ctx context.Context, entries []KV) error {
 // BeginPut starts a Put as the leader of term. On return the entries are ordered before
 // all later writes; wait returns their outcome. It returns CodeUnavailable if this node
 // does not lead in that term.
-func (rep *Replica) BeginPut(term uint64, entries []KV) (wait func(context.Context) error, err error) {
+func (rep *Replica) BeginPut(term uint64, entries []kernel.KV) (wait func(context.Context) error, err error) {
 	if err := rep.checkPut(entries); err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (rep *Replica) BeginPut(term uint64, entries []KV) (wait func(context.Conte
 func (rep *Replica) HasSpace(n int) bool { return rep.kv.DB != nil && rep.kv.DB.CheckSpace(n) == nil }
 
 // checkPut validates entries before they are proposed.
-func (rep *Replica) checkPut(entries []KV) error {
+func (rep *Replica) checkPut(entries []kernel.KV) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
@@ -113,7 +113,7 @@ func (rep *Replica) FirstKey(prefix, from []byte) ([]byte, error) {
 //
 // Unless the key names a session, the writes are also made for a duplicate, and when a
 // full target rejects the record. Errors are those of Append and Put.
-func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel.KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
@@ -137,7 +137,7 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, on
 }
 
 // putSize checks the keys of keyed writes and returns their bytes.
-func (rep *Replica) putSize(puts []KV) (size int, err error) {
+func (rep *Replica) putSize(puts []kernel.KV) (size int, err error) {
 	for _, e := range puts {
 		if len(e.Key) == 0 || len(e.Key) > maxKey {
 			return 0, kernel.Errorf(kernel.CodeInvalid, "key", "", "key length must be 1 to %d bytes", maxKey)

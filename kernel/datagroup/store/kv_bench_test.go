@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -29,14 +30,14 @@ func BenchmarkKVStart(b *testing.B) {
 		index := uint64(1)
 		put := func(from, to int) {
 			for i := from; i < to; index++ {
-				var list []KV
+				var list []kernel.KV
 				for ; i < to && len(list) < 1000; i++ {
 					key := fmt.Appendf(nil, "a key that is some forty bytes: %08d", i)
 					value := make([]byte, 200)
 					for at := 0; at < 200; at += 8 {
 						binary.LittleEndian.PutUint64(value[at:], uint64(i*at)*0x9E3779B97F4A7C15)
 					}
-					list = append(list, KV{Key: key, Value: value})
+					list = append(list, kernel.KV{Key: key, Value: value})
 				}
 				if err := k.Write([]kvstate.Write{{Index: index, Puts: [][]byte{fsm.PutCommand(list)[1:]}}}); err != nil {
 					b.Fatal(err)

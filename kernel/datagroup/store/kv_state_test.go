@@ -17,9 +17,9 @@ func TestKVState(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	for i := range 5 {
-		must(t, g.Put(soon(t), []KV{{Key: fmt.Appendf(nil, "k/%d", i), Value: fmt.Append(nil, i)}, {Key: fmt.Append(nil, "other", i), Value: []byte("x")}}))
+		must(t, g.Put(soon(t), []kernel.KV{{Key: fmt.Appendf(nil, "k/%d", i), Value: fmt.Append(nil, i)}, {Key: fmt.Append(nil, "other", i), Value: []byte("x")}}))
 	}
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k/2")}, {Key: []byte("k/3"), Value: []byte("three")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k/2")}, {Key: []byte("k/3"), Value: []byte("three")}}))
 	var list []string
 	must(t, g.Iterate([]byte("k/"), func(key, value []byte) error {
 		list = append(list, string(key)+"="+string(value))
@@ -28,10 +28,10 @@ func TestKVState(t *testing.T) {
 	if got := fmt.Sprint(list); got != "[k/0=0 k/1=1 k/3=three k/4=4]" {
 		t.Fatalf("Iterate = %s, want [k/0=0 k/1=1 k/3=three k/4=4]", got)
 	}
-	code(t, g.Put(soon(t), []KV{{Value: []byte("x")}}), kernel.CodeInvalid)
-	code(t, g.Put(soon(t), []KV{{Key: []byte("x"), Value: make([]byte, 17<<20)}}), kernel.CodeTooLarge)
+	code(t, g.Put(soon(t), []kernel.KV{{Value: []byte("x")}}), kernel.CodeInvalid)
+	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("x"), Value: make([]byte, 17<<20)}}), kernel.CodeTooLarge)
 	v := volatileGroup(t, Limits{})
-	code(t, v.Put(soon(t), []KV{{Key: []byte("x")}}), kernel.CodeNotAllowed)
+	code(t, v.Put(soon(t), []kernel.KV{{Key: []byte("x")}}), kernel.CodeNotAllowed)
 }
 
 // TestKVTombstonesArePurged checks that a tombstone is kept only while the log can be
@@ -43,8 +43,8 @@ func TestKVTombstonesArePurged(t *testing.T) {
 	defer n.close(g)
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	key := []byte("k")
-	must(t, g.Put(soon(t), []KV{{Key: key, Value: []byte("new")}}))
-	must(t, g.Put(soon(t), []KV{{Key: key}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: key, Value: []byte("new")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: key}}))
 	again := func() []byte { // simulates replay of an older write
 		must(t, n.kv.Put(g.kv.Key(key), []byte("old"), 1))
 		value, err := g.Get(key)
@@ -70,11 +70,11 @@ func TestKVStateIsRebuilt(t *testing.T) {
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	put := func(key, value string) {
-		e := KV{Key: []byte(key)}
+		e := kernel.KV{Key: []byte(key)}
 		if value != "" {
 			e.Value = []byte(value)
 		}
-		must(t, g.Put(soon(t), []KV{e}))
+		must(t, g.Put(soon(t), []kernel.KV{e}))
 	}
 	put("kept", "1")
 	put("changed", "1")
@@ -127,11 +127,11 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.kv = store
 	g := n.open()
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("1")}}))
 	free.Store(full)
-	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("2")}}), kernel.CodeUnavailable)
+	code(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("2")}}), kernel.CodeUnavailable)
 	// Bypass the check in Put, as if the disk filled with the write in flight.
-	first, err := g.prop.command(fsm.PutCommand([]KV{{Key: []byte("k"), Value: []byte("3")}}))
+	first, err := g.prop.command(fsm.PutCommand([]kernel.KV{{Key: []byte("k"), Value: []byte("3")}}))
 	must(t, err)
 	second, err := g.prop.command(fsm.BarrierCommand())
 	must(t, err)
@@ -154,7 +154,7 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	}
 
 	free.Store(full) // Close does not wait for space; the write is in the log
-	third, err := g.prop.command(fsm.PutCommand([]KV{{Key: []byte("k"), Value: []byte("4")}}))
+	third, err := g.prop.command(fsm.PutCommand([]kernel.KV{{Key: []byte("k"), Value: []byte("4")}}))
 	must(t, err)
 	n.close(g)
 	if res := <-third; res.Err == nil {

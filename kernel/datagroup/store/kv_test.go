@@ -20,7 +20,7 @@ func TestAppendWithKV(t *testing.T) {
 		value string
 	}
 	var told []write
-	g.cfg.Watch = func(index uint64, written []KV) {
+	g.cfg.Watch = func(index uint64, written []kernel.KV) {
 		for _, e := range written {
 			told = append(told, write{index, string(e.Value)})
 		}
@@ -32,9 +32,9 @@ func TestAppendWithKV(t *testing.T) {
 	entries := g.metrics.Entries.Load()
 	for i := range uint64(count) {
 		value := binary.BigEndian.AppendUint64(nil, i)
-		must(t, g.AppendWithKV(set, numbered(i), []KV{{Key: key, Value: value}}, kernel.IdempotencyKey{}, a, i))
+		must(t, g.AppendWithKV(set, numbered(i), []kernel.KV{{Key: key, Value: value}}, kernel.IdempotencyKey{}, a, i))
 	}
-	must(t, g.AppendWithKV(nil, nil, []KV{{Key: []byte("alone"), Value: []byte("x")}}, kernel.IdempotencyKey{}, a, count))
+	must(t, g.AppendWithKV(nil, nil, []kernel.KV{{Key: []byte("alone"), Value: []byte("x")}}, kernel.IdempotencyKey{}, a, count))
 	for token, res := range a.wait(t, count+1) {
 		if want := int64(token); res.Err != nil || token < count && res.Offset != want || token == count && res.Offset != -1 {
 			t.Errorf("publish %d = %+v, want success at that offset (-1 without a record)", token, res)
@@ -46,9 +46,9 @@ func TestAppendWithKV(t *testing.T) {
 	if len(told) != count+1 || told[count-1].value != string(binary.BigEndian.AppendUint64(nil, count-1)) {
 		t.Errorf("Watch saw %d writes, want 101 in publish order", len(told))
 	}
-	code(t, g.AppendWithKV(set, numbered(1), []KV{{}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeInvalid)
-	code(t, g.AppendWithKV(set, &kernel.Record{Value: make([]byte, 18<<20)}, []KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeTooLarge)
-	code(t, volatileGroup(t, Limits{}).AppendWithKV(nil, nil, []KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeNotAllowed)
+	code(t, g.AppendWithKV(set, numbered(1), []kernel.KV{{}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeInvalid)
+	code(t, g.AppendWithKV(set, &kernel.Record{Value: make([]byte, 18<<20)}, []kernel.KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeTooLarge)
+	code(t, volatileGroup(t, Limits{}).AppendWithKV(nil, nil, []kernel.KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeNotAllowed)
 	n.close(g)
 	must(t, n.kv.Clear(nil))
 	g = n.open()
@@ -71,11 +71,11 @@ func TestDeleteUpTo(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	var index uint64
-	g.cfg.Watch = func(i uint64, written []KV) { index = i }
+	g.cfg.Watch = func(i uint64, written []kernel.KV) { index = i }
 	key := []byte("k")
-	put := func(e KV) uint64 {
+	put := func(e kernel.KV) uint64 {
 		t.Helper()
-		must(t, g.Put(soon(t), []KV{e}))
+		must(t, g.Put(soon(t), []kernel.KV{e}))
 		return index
 	}
 	want := func(want string) {
@@ -84,14 +84,14 @@ func TestDeleteUpTo(t *testing.T) {
 			t.Errorf("Get(k) = %q, %v, want %q", v, err, want)
 		}
 	}
-	first := put(KV{Key: key, Value: []byte("old")})
-	second := put(KV{Key: key, Value: []byte("new")})
-	put(KV{Key: key, UpTo: first})
+	first := put(kernel.KV{Key: key, Value: []byte("old")})
+	second := put(kernel.KV{Key: key, Value: []byte("new")})
+	put(kernel.KV{Key: key, UpTo: first})
 	want("new")
-	put(KV{Key: key, UpTo: second})
+	put(kernel.KV{Key: key, UpTo: second})
 	want("")
-	put(KV{Key: key, Value: []byte("again")})
-	put(KV{Key: key, UpTo: second})
+	put(kernel.KV{Key: key, Value: []byte("again")})
+	put(kernel.KV{Key: key, UpTo: second})
 	want("again")
 	n.close(g)
 	must(t, n.kv.Clear(nil))

@@ -151,11 +151,11 @@ func (m *model) publishBatch() {
 
 func (m *model) put() {
 	key, value := byte(m.h.rng.Intn(simKeys)), byte(max(m.h.rng.Intn(256)-64, 0))
-	entry := KV{Key: []byte{key}, Value: []byte{value}}
+	entry := kernel.KV{Key: []byte{key}, Value: []byte{value}}
 	if value == 0 {
 		entry.Value = nil // deletes the key
 	}
-	ch, err := m.h.g.prop.command(fsm.PutCommand([]KV{entry}))
+	ch, err := m.h.g.prop.command(fsm.PutCommand([]kernel.KV{entry}))
 	if err != nil {
 		m.h.failf("put: %v", err)
 		return

@@ -387,11 +387,11 @@ var appends = []struct {
 		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}, done, token)
 	}},
 	{"KV", false, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
+		return g.AppendWithKV(set, r, []kernel.KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
 	}},
 	{"KV once", true, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}
-		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
+		return g.AppendWithKV(set, r, []kernel.KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
 	}},
 }
 

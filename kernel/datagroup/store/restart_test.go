@@ -23,7 +23,7 @@ func TestRestart(t *testing.T) {
 	s.wait(t, 10)
 	m.Settle(kernel.Accept, 0, 0, 3)
 	m.Settle(kernel.Accept, 0, 6, 6)
-	must(t, g.Put(soon(t), []KV{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte{}}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte{}}}))
 	n.close(g)
 	if s.waitEnded(t) == nil {
 		t.Fatal("consumer did not end with an error on Close")

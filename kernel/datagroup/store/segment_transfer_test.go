@@ -34,7 +34,7 @@ func TestLaggingReplica(t *testing.T) {
 	defer c.close()
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)

@@ -3,7 +3,6 @@ package store
 import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 )
 
 // These types are documented in the internal packages that define them.
@@ -17,5 +16,4 @@ type (
 	ShareGroupInfo = fsm.ShareGroupInfo // describes a share group in listings
 	Mark           = fsm.Mark           // durable flags on a share group, defined by the caller
 	SessionUpdate  = fsm.SessionUpdate  // changes of a session's packet IDs
-	KV             = kvstate.KV         // one write to the replicated key-value state
 )

@@ -343,7 +343,7 @@ func (p *wkeys) act() {
 		}
 	})
 	n := len(p.puts[k])
-	err := p.life.g.AppendWithKV(nil, nil, []KV{{Key: []byte{byte(k)}, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
+	err := p.life.g.AppendWithKV(nil, nil, []kernel.KV{{Key: []byte{byte(k)}, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
 	if err != nil {
 		x.refused = true
 	}

@@ -140,7 +140,7 @@ func DropTopicCommand(id kernel.TopicID, revision uint64) []byte {
 }
 
 // PutCommand writes KV state.
-func PutCommand(entries []kvstate.KV) []byte { return kvstate.AppendPuts([]byte{cmdPut}, entries) }
+func PutCommand(entries []kernel.KV) []byte { return kvstate.AppendPuts([]byte{cmdPut}, entries) }
 
 // CreateAtCommand encodes the creation of a group at per-partition offsets.
 func CreateAtCommand(spec ShareGroupSpec, offsets map[int32]int64, revision uint64) []byte {

@@ -164,12 +164,12 @@ type Write struct {
 }
 
 // decodePuts decodes the output of putCommand after the kind byte.
-func DecodePuts(b []byte) ([]KV, error) {
+func DecodePuts(b []byte) ([]kernel.KV, error) {
 	d := entry.Decoder{B: b}
 	n := d.Count(2)
-	entries := make([]KV, 0, min(n, 1024))
+	entries := make([]kernel.KV, 0, min(n, 1024))
 	for ; n > 0 && d.Err == nil; n-- {
-		e := KV{Key: d.Bytes()}
+		e := kernel.KV{Key: d.Bytes()}
 		switch d.Byte() {
 		case putDelete:
 		case putValue:
@@ -192,7 +192,7 @@ const (
 )
 
 // AppendPuts appends the encoding of entries to b.
-func AppendPuts(b []byte, entries []KV) []byte {
+func AppendPuts(b []byte, entries []kernel.KV) []byte {
 	b = binary.AppendUvarint(b, uint64(len(entries)))
 	for _, e := range entries {
 		b = entry.AppendBytes(b, e.Key)
@@ -206,11 +206,4 @@ func AppendPuts(b []byte, entries []KV) []byte {
 		}
 	}
 	return b
-}
-
-// KV is one entry of the keyed state. A nil Value deletes the key; with UpTo only
-// if the log index that wrote it is not higher.
-type KV struct {
-	Key, Value []byte
-	UpTo       uint64 // 0 means unconditional
 }
