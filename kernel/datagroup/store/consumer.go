@@ -42,19 +42,12 @@ type Consumer struct {
 	// the group had already used it.
 	mu           sync.Mutex
 	credit       int
-	acks         []ack
-	spare        []ack
+	acks         []kernel.Ack
+	spare        []kernel.Ack
 	qos2Requests []qos2Request
 	queued       bool // in the shard's mailbox
 
 	leaving sync.Once
-}
-
-// ack is an acknowledgement of a range of records.
-type ack struct {
-	first, last int64
-	partition   int32
-	outcome     kernel.Outcome
 }
 
 // Tag returns the tag the member joined with.
@@ -87,10 +80,10 @@ func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 		return
 	}
 	m.mu.Lock()
-	if n := len(m.acks); n > 0 && m.acks[n-1].continues(o, partition, first) {
-		m.acks[n-1].last = last
+	if n := len(m.acks); n > 0 && continues(&m.acks[n-1], o, partition, first) {
+		m.acks[n-1].Last = last
 	} else {
-		m.acks = append(m.acks, ack{first, last, partition, o})
+		m.acks = append(m.acks, kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
 	}
 	enlist := !m.queued
 	m.queued = true
@@ -101,12 +94,12 @@ func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 }
 
 // continues reports whether an ack that begins at first can be joined to a.
-func (a *ack) continues(o kernel.Outcome, partition int32, first int64) bool {
-	return a.last+1 == first && a.outcome == o && a.partition == partition
+func continues(a *kernel.Ack, o kernel.Outcome, partition int32, first int64) bool {
+	return a.Last+1 == first && a.Outcome == o && a.Partition == partition
 }
 
 // fetch takes the queued requests. The acks are valid until the next fetch.
-func (m *Consumer) fetch() (credit int, acks []ack, qos2Requests []qos2Request) {
+func (m *Consumer) fetch() (credit int, acks []kernel.Ack, qos2Requests []qos2Request) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	credit = m.credit

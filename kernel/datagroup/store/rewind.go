@@ -148,18 +148,18 @@ func (sh *shareGroup) markStale(w *window) {
 
 // filterAcks consumes one stale delivery per acked record and calls rest with the
 // remaining ranges. Its cost is linear in the smaller of the range and the set.
-func (g staleDeliveries) filterAcks(a *ack, rest func(*ack)) {
+func (g staleDeliveries) filterAcks(a *kernel.Ack, rest func(*kernel.Ack)) {
 	var gone []int64
-	at := kernel.RecordID{Partition: a.partition}
-	if a.last-a.first < int64(len(g)) {
-		for at.Offset = a.first; at.Offset <= a.last; at.Offset++ {
+	at := kernel.RecordID{Partition: a.Partition}
+	if a.Last-a.First < int64(len(g)) {
+		for at.Offset = a.First; at.Offset <= a.Last; at.Offset++ {
 			if g[at] > 0 {
 				gone = append(gone, at.Offset)
 			}
 		}
 	} else {
 		for p := range g {
-			if p.Partition == a.partition && a.first <= p.Offset && p.Offset <= a.last {
+			if p.Partition == a.Partition && a.First <= p.Offset && p.Offset <= a.Last {
 				gone = append(gone, p.Offset)
 			}
 		}
@@ -171,14 +171,14 @@ func (g staleDeliveries) filterAcks(a *ack, rest func(*ack)) {
 		if g[at] == 0 {
 			delete(g, at)
 		}
-		part.last = at.Offset - 1
-		if part.first <= part.last {
+		part.Last = at.Offset - 1
+		if part.First <= part.Last {
 			rest(&part)
 		}
-		part.first = at.Offset + 1
+		part.First = at.Offset + 1
 	}
-	part.last = a.last
-	if part.first <= part.last {
+	part.Last = a.Last
+	if part.First <= part.Last {
 		rest(&part)
 	}
 }
@@ -190,6 +190,6 @@ func (sh *shareGroup) takeStale(m *Consumer, partition int32, offset int64) bool
 		return false
 	}
 	old := true
-	g.filterAcks(&ack{first: offset, last: offset, partition: partition}, func(*ack) { old = false })
+	g.filterAcks(&kernel.Ack{Partition: partition, First: offset, Last: offset}, func(*kernel.Ack) { old = false })
 	return old
 }

@@ -70,14 +70,14 @@ func TestStaleDeliveries(t *testing.T) {
 			count[off]++
 		}
 		first := rng.Int63n(20)
-		a := ack{first: first, last: first + rng.Int63n(20)}
+		a := kernel.Ack{First: first, Last: first + rng.Int63n(20)}
 		var got, want []int64
-		g.filterAcks(&a, func(r *ack) {
-			for off := r.first; off <= r.last; off++ {
+		g.filterAcks(&a, func(r *kernel.Ack) {
+			for off := r.First; off <= r.Last; off++ {
 				got = append(got, off)
 			}
 		})
-		for off := a.first; off <= a.last; off++ {
+		for off := a.First; off <= a.Last; off++ {
 			if count[off] == 0 {
 				want = append(want, off)
 			} else {
@@ -85,7 +85,7 @@ func TestStaleDeliveries(t *testing.T) {
 			}
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Fatalf("filterAcks(%d-%d) = %d, want %d", a.first, a.last, got, want)
+			t.Fatalf("filterAcks(%d-%d) = %d, want %d", a.First, a.Last, got, want)
 		}
 		for off := range int64(40) {
 			if g[kernel.RecordID{Offset: off}] != count[off] {

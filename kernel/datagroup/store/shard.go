@@ -272,22 +272,22 @@ var outcomes = [...]sharegroup.Outcome{
 	kernel.Cancel:  sharegroup.Cancel,
 }
 
-func (s *shard) settle(m *Consumer, a *ack, now int64) {
-	if int(a.outcome) >= len(outcomes) {
+func (s *shard) settle(m *Consumer, a *kernel.Ack, now int64) {
+	if int(a.Outcome) >= len(outcomes) {
 		return
 	}
 	if g := m.share.stale[m.id]; len(g) > 0 {
-		g.filterAcks(a, func(rest *ack) { s.settleHeld(m, rest, now) })
+		g.filterAcks(a, func(rest *kernel.Ack) { s.settleHeld(m, rest, now) })
 		return
 	}
 	s.settleHeld(m, a, now)
 }
 
-func (s *shard) settleHeld(m *Consumer, a *ack, now int64) {
-	res, err := m.share.group.Settle(a.partition, sharegroup.Ack{
-		Consumer: m.id, First: a.first, Last: a.last, Outcome: outcomes[a.outcome],
+func (s *shard) settleHeld(m *Consumer, a *kernel.Ack, now int64) {
+	res, err := m.share.group.Settle(a.Partition, sharegroup.Ack{
+		Consumer: m.id, First: a.First, Last: a.Last, Outcome: outcomes[a.Outcome],
 	}, now)
-	if err == nil && a.outcome != kernel.Release && a.outcome != kernel.Cancel {
+	if err == nil && a.Outcome != kernel.Release && a.Outcome != kernel.Cancel {
 		m.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}
