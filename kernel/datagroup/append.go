@@ -31,9 +31,9 @@ var errQueueLimit = kernel.Errorf(kernel.CodeLimit, "", "", "more than %d MiB ar
 type appendQueue struct {
 	entries []*entry
 	bytes   int
-	sending bool          // group.send is running
-	wake    chan struct{} // tells it about new entries
-	room    notifier      // for Wait
+	sending bool            // group.send is running
+	wake    chan struct{}   // tells it about new entries
+	room    kernel.Notifier // for Wait
 	// progress is when the last outcome arrived, or the queue stopped being empty.
 	progress time.Time
 }
@@ -91,7 +91,7 @@ func (g *group) awaitRoom() <-chan struct{} {
 	if !full || g.loc.Process != 0 && time.Since(q.progress) >= stallTime {
 		return nil
 	}
-	return q.room.wait()
+	return q.room.Wait()
 }
 
 // Append implements Group.
@@ -124,7 +124,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	q.entries = append(q.entries, e)
 	q.bytes += e.size
 	if q.sending {
-		signal(q.wake)
+		kernel.Signal(q.wake)
 		return nil
 	}
 	q.sending = true
@@ -150,7 +150,7 @@ func (g *group) send() {
 			g.mu.Unlock()
 			return
 		}
-		s, changed := g.admitting(), g.changed.wait()
+		s, changed := g.admitting(), g.changed.Wait()
 		g.mu.Unlock()
 
 		var err error
@@ -255,7 +255,7 @@ func (q *appendQueue) trim() (n int) {
 		q.progress = time.Now()
 	}
 	if q.bytes < queueBytes {
-		q.room.broadcast()
+		q.room.Broadcast()
 	}
 	return n
 }

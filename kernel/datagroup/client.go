@@ -178,7 +178,7 @@ type group struct {
 	mu      sync.Mutex
 	local   *server         // nil unless this node leads
 	remote  *consumerStream // the latest one, or nil
-	changed notifier        // local, its pause or remote has changed, or the process has ended
+	changed kernel.Notifier // local, its pause or remote has changed, or the process has ended
 	dialing bool
 	waiters int // for a link
 	queue   appendQueue
@@ -197,8 +197,8 @@ func (g *group) update() {
 	if !g.queue.sending {
 		g.direct.Store(g.admitting())
 	}
-	g.changed.broadcast()
-	g.queue.room.broadcast()
+	g.changed.Broadcast()
+	g.queue.room.Broadcast()
 }
 
 func (g *group) gone() bool {
@@ -227,31 +227,6 @@ func (b *backoff) wait(ctx context.Context, located, changed <-chan struct{}) {
 	case <-changed:
 		b.pause = 0
 	case <-ctx.Done():
-	}
-}
-
-// notifier wakes all its waiters at once. Its owner's mutex guards it.
-type notifier struct{ ch chan struct{} }
-
-func (n *notifier) wait() <-chan struct{} {
-	if n.ch == nil {
-		n.ch = make(chan struct{})
-	}
-	return n.ch
-}
-
-func (n *notifier) broadcast() {
-	if n.ch != nil {
-		close(n.ch)
-		n.ch = nil
-	}
-}
-
-// signal wakes the goroutine that reads ch, which has capacity 1.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
 	}
 }
 

@@ -44,7 +44,7 @@ type testCluster struct {
 	leaders map[kernel.Location]string
 	terms   map[kernel.Location]context.CancelFunc
 	ended   map[kernel.Location]bool
-	changed notifier
+	changed kernel.Notifier
 }
 
 type testNode struct {
@@ -100,7 +100,7 @@ func (c *testCluster) Locate(l kernel.Location) (string, bool) {
 func (c *testCluster) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.changed.wait()
+	return c.changed.Wait()
 }
 
 // lead starts a term on a node. newGroup gets the term's context.
@@ -111,7 +111,7 @@ func (c *testCluster) lead(loc kernel.Location, node int, newGroup func(context.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.leaders[loc], c.terms[loc] = strconv.Itoa(node), cancel
-	c.changed.broadcast()
+	c.changed.Broadcast()
 }
 
 // depose ends the current term.
@@ -122,14 +122,14 @@ func (c *testCluster) depose(loc kernel.Location) {
 		cancel()
 	}
 	delete(c.leaders, loc)
-	c.changed.broadcast()
+	c.changed.Broadcast()
 }
 
 func (c *testCluster) endProcess(id kernel.ProcessID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ended[kernel.Location{Process: id}] = true
-	c.changed.broadcast()
+	c.changed.Broadcast()
 }
 
 func (n *testNode) Conn(_ context.Context, node string) (grpc.ClientConnInterface, error) {

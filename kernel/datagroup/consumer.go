@@ -33,10 +33,10 @@ type consumer struct {
 	req JoinRequest
 
 	mu       sync.Mutex
-	at       *attachment // nil without a leader
-	attached notifier    // at or over has changed
-	over     bool        // it does not join again
-	reason   error       // why the leader has ended it, or nil
+	at       *attachment     // nil without a leader
+	attached kernel.Notifier // at or over has changed
+	over     bool            // it does not join again
+	reason   error           // why the leader has ended it, or nil
 	received bool
 	credit   int          // granted and not delivered
 	withheld int          // failovers that wait for its siblings; meanwhile the leader gets no credit
@@ -141,7 +141,7 @@ func (m *consumer) joinAt(ctx context.Context, l *link, again bool) error {
 	// The acks precede the credit, so they can settle only records that were reacquired.
 	m.flush()
 	m.restoreCredit()
-	m.attached.broadcast()
+	m.attached.Broadcast()
 	if a.broken {
 		go a.rejoin()
 	}
@@ -292,7 +292,7 @@ func (m *consumer) finish(reason error) (a *attachment, first bool) {
 	if first {
 		m.over, m.reason = true, reason
 		m.flush()
-		m.attached.broadcast()
+		m.attached.Broadcast()
 	}
 	return m.at, first
 }
@@ -484,7 +484,7 @@ func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 		a := m.at
 		over := m.over
 		reason := m.reason
-		attached := m.attached.wait()
+		attached := m.attached.Wait()
 		m.mu.Unlock()
 		switch {
 		case reason != nil:

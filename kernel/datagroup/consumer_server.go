@@ -108,7 +108,7 @@ func (c *consumerServer) watch(client uint64) {
 	defer s.mu.Unlock()
 	if s.consumerServers[client] == c {
 		delete(s.consumerServers, client)
-		s.changed.broadcast()
+		s.changed.Broadcast()
 	}
 }
 
@@ -132,7 +132,7 @@ func (c *consumerServer) emitLocked(e *datagrouppb.ConsumerEvent) {
 	if c.consumers != nil {
 		c.out = append(c.out, e)
 		c.bytes += eventSize(e)
-		signal(c.wake)
+		kernel.Signal(c.wake)
 	}
 }
 
@@ -193,7 +193,7 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	if r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_PAUSED {
 		c.server.mu.Lock()
 		c.paused = true
-		c.server.changed.broadcast()
+		c.server.changed.Broadcast()
 		c.server.mu.Unlock()
 	}
 	switch {

@@ -96,7 +96,7 @@ func (s *consumerStream) request(consumer uint64) *datagrouppb.ConsumerRequest {
 	r := &datagrouppb.ConsumerRequest{Consumer: consumer}
 	if !s.ended {
 		s.out = append(s.out, r)
-		signal(s.wake)
+		kernel.Signal(s.wake)
 	}
 	return r
 }

@@ -112,7 +112,7 @@ func (g *group) awaitLink(ctx context.Context) (*link, error) {
 			g.dialing = true
 			go g.dial()
 		}
-		changed := g.changed.wait()
+		changed := g.changed.Wait()
 		g.waiters++
 		g.mu.Unlock()
 		select {
@@ -147,11 +147,11 @@ func (g *group) dial() {
 		}
 		if g.link() != nil || g.waiters == 0 || err == rpc.ErrGone || g.client.ctx.Err() != nil {
 			g.dialing = false
-			g.changed.broadcast()
+			g.changed.Broadcast()
 			g.mu.Unlock()
 			return
 		}
-		changed := g.changed.wait()
+		changed := g.changed.Wait()
 		g.mu.Unlock()
 		retry.wait(g.client.ctx, located, changed)
 	}

@@ -28,7 +28,7 @@ type server struct {
 	appending       int                        // open append streams
 	appenders       map[uint64]*appendServer   // the latest append stream, by client
 	consumerServers map[uint64]*consumerServer // by client
-	changed         notifier                   // a stream has ended or confirmed the pause
+	changed         kernel.Notifier            // a stream has ended or confirmed the pause
 }
 
 func newServer(ctx context.Context, router *rpc.Router, g Group) *server {
@@ -64,7 +64,7 @@ func (s *server) drain(ctx context.Context) {
 	defer cancel()
 	for ctx.Err() == nil {
 		s.mu.Lock()
-		busy, changed := s.appending > 0, s.changed.wait()
+		busy, changed := s.appending > 0, s.changed.Wait()
 		for _, c := range s.consumerServers {
 			busy = busy || !c.paused
 		}
@@ -174,7 +174,7 @@ func (s *server) removeAppender(client uint64, a *appendServer) {
 		delete(s.appenders, client)
 	}
 	s.appending--
-	s.changed.broadcast()
+	s.changed.Broadcast()
 }
 
 // appendServer is the leader's side of an append stream.
@@ -194,7 +194,7 @@ type appendServer struct {
 
 // receive applies the stream's appends until one is not applied.
 func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
-	defer signal(a.wake)
+	defer kernel.Signal(a.wake)
 	defer a.stop()
 	var (
 		slots   = make(map[uint32]*Targets)
@@ -255,4 +255,4 @@ func (a *appendServer) Completed(number uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (a *appendServer) Flush() { signal(a.wake) }
+func (a *appendServer) Flush() { kernel.Signal(a.wake) }

@@ -65,7 +65,7 @@ func (s *sink) Flush() {
 		s.mu.Unlock()
 	}
 	if s.waiting.Load() {
-		signal(s.wake)
+		kernel.Signal(s.wake)
 	}
 }
 

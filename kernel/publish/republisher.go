@@ -164,7 +164,7 @@ func (p *republisher) Deliver(batch []kernel.Delivery) {
 		p.consumer.Credit(-p.credit)
 		p.credit = 0
 	}
-	signal(p.arrived)
+	kernel.Signal(p.arrived)
 }
 
 // Ended implements kernel.Receiver.
@@ -300,7 +300,7 @@ func (p *republisher) Completed(token uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (p *republisher) Flush() { signal(p.stored) }
+func (p *republisher) Flush() { kernel.Signal(p.stored) }
 
 // awaitOutcomes waits for the publishes of the round. It returns false if the route ended
 // before all outcomes were known.

@@ -96,14 +96,14 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 		switch op := op.(type) {
 		case catalog.PutTopic:
 			if op.Topic.Kind == kernel.Delay {
-				signal(s.wake)
+				kernel.Signal(s.wake)
 			}
 		case catalog.PutShareGroup:
 			if op.Group.Route != nil {
-				signal(s.wake)
+				kernel.Signal(s.wake)
 			}
 		case catalog.DropShareGroup:
-			signal(s.wake)
+			kernel.Signal(s.wake)
 		case catalog.DropExchange:
 			s.traffic.Delete(exchangeKey{op.Tenant, op.Name})
 		case catalog.DropTenant:
@@ -113,7 +113,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	if tenantDropped {
 		s.delayTargets.Clear()
 		s.pruneTraffic(after)
-		signal(s.wake)
+		kernel.Signal(s.wake)
 	}
 }
 
@@ -161,13 +161,5 @@ func offer(t *metacache.Tenant, list []*routing.Subscription, name string, r *ke
 	if len(list) > 0 {
 		feeder := transient.NewFeeder(closed)
 		feeder.Feed(t.Name(), list, &kernel.TransientMessage{Name: name, Record: r}, nil)
-	}
-}
-
-// signal wakes the receiver of a channel with capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

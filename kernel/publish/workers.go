@@ -28,7 +28,7 @@ type worker struct {
 func (s *Service) lead(l *leader.Leader) {
 	s.leaders.Store(l.Location(), l)
 	context.AfterFunc(l.Context(), func() { s.leaders.CompareAndDelete(l.Location(), l) })
-	signal(s.wake)
+	kernel.Signal(s.wake)
 }
 
 // runWorkers keeps the workers in line with the view and the leaderships of this node.
@@ -99,7 +99,7 @@ func (s *Service) start(key workerKey, w *worker, run func()) {
 		defer s.mu.Unlock()
 		if s.workers[key] == w {
 			delete(s.workers, key)
-			time.AfterFunc(workerRestart, func() { signal(s.wake) })
+			time.AfterFunc(workerRestart, func() { kernel.Signal(s.wake) })
 		}
 	})
 }

@@ -37,18 +37,11 @@ type orphan struct {
 	names  []string
 }
 
-func (c *cleanupState) signal() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
-
 func (c *cleanupState) addOrphan(o orphan) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.orphans = append(c.orphans, o)
-	c.signal()
+	kernel.Signal(c.wake)
 }
 
 // watch is a metacache.Watcher that schedules the cleanup.
@@ -67,7 +60,7 @@ func (c *cleanupState) watch(_, _ *catalog.State, changes []catalog.Op) {
 	}
 	if ended || c.tombstones >= maxTombstones/10 {
 		c.tombstones = 0
-		c.signal()
+		kernel.Signal(c.wake)
 	}
 }
 

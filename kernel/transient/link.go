@@ -35,7 +35,7 @@ type link struct {
 	process kernel.ProcessID
 	cancel  context.CancelFunc
 	wake    chan struct{}            // there is something to send
-	space   broadcast                // bytes has decreased
+	space   kernel.Notifier          // bytes has decreased
 	filters map[uint64]*remoteFilter // by ID; only run uses it
 
 	mu       sync.Mutex
@@ -126,7 +126,7 @@ func (l *link) tail() *batch {
 	}
 	if n := len(l.queue); n == l.sent || l.queue[n-1].bytes >= batchBytes {
 		l.queue = append(l.queue, &batch{})
-		signal(l.wake)
+		kernel.Signal(l.wake)
 	}
 	b := l.queue[len(l.queue)-1]
 	b.lease = l.s.lease.Load()
@@ -140,7 +140,7 @@ func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for waiting := n.reliable; waiting && l.up && l.bytes >= linkBytes; {
-		space := l.space.next()
+		space := l.space.Wait()
 		l.mu.Unlock()
 		select {
 		case <-space:
@@ -170,7 +170,7 @@ func (l *link) discard(m *transientpb.Message, n note) {
 		for _, id := range m.Filters {
 			l.lost[id] = struct{}{}
 		}
-		signal(l.wake)
+		kernel.Signal(l.wake)
 	}
 }
 
@@ -327,7 +327,7 @@ func (l *link) acknowledge(n int) {
 	l.mu.Unlock()
 	l.release(done)
 	if fetched {
-		l.s.changed.notify()
+		l.s.changed.Broadcast()
 	}
 }
 
@@ -355,7 +355,7 @@ func (l *link) reset() (wasUp bool) {
 
 // release wakes the publishers that wait for batches which have left the queue.
 func (l *link) release(batches []*batch) {
-	l.space.notify()
+	l.space.Broadcast()
 	for _, b := range batches {
 		for _, r := range b.receipts {
 			r.Release()

@@ -43,9 +43,9 @@ type Service struct {
 	cancel  context.CancelFunc
 	unwatch func()
 	running sync.WaitGroup
-	wake    chan struct{} // the processes or the lease have changed
-	changed broadcast     // another node has made progress, or ready was set
-	ids     atomic.Uint64 // of entries in routing tables
+	wake    chan struct{}   // the processes or the lease have changed
+	changed kernel.Notifier // another node has made progress, or ready was set
+	ids     atomic.Uint64   // of entries in routing tables
 
 	// lease counts the changes of the node's lease, from 1. ready equals it once the node has
 	// fetched the other nodes' filters under the current lease.
@@ -71,21 +71,21 @@ func New(cfg Config) *Service {
 		for _, op := range changes {
 			switch op.(type) {
 			case catalog.RegisterProcess, catalog.EndProcess:
-				signal(s.wake)
+				kernel.Signal(s.wake)
 			}
 		}
 		if changes == nil {
-			signal(s.wake)
+			kernel.Signal(s.wake)
 		}
 	})
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
 		cfg.Router.Register(ctx, kernel.Location{Process: id}, &transientpb.Transient_ServiceDesc, server{s, ctx})
-		signal(s.wake)
+		kernel.Signal(s.wake)
 	})
 	cfg.Controller.OnLease(func(bool) {
 		s.lease.Add(1)
-		s.changed.notify()
-		signal(s.wake)
+		s.changed.Broadcast()
+		kernel.Signal(s.wake)
 	})
 	s.running.Go(s.run)
 	return s
@@ -148,38 +148,5 @@ func (s *Service) updateLinks() {
 		if s.links[id] == nil {
 			s.links[id] = s.startLink(self, id)
 		}
-	}
-}
-
-// signal wakes the receiver of a channel with capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// broadcast wakes any number of waiters. The zero value is ready to use.
-type broadcast struct {
-	mu sync.Mutex
-	c  chan struct{} // nil without waiters
-}
-
-// next returns a channel that the next notify closes.
-func (b *broadcast) next() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.c == nil {
-		b.c = make(chan struct{})
-	}
-	return b.c
-}
-
-func (b *broadcast) notify() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.c != nil {
-		close(b.c)
-		b.c = nil
 	}
 }

@@ -32,7 +32,7 @@ func (s *Service) announce(f *filter, created bool) {
 			continue
 		}
 		src.unsent[f] = created || src.unsent[f]
-		signal(src.wake)
+		kernel.Signal(src.wake)
 	}
 }
 
@@ -105,7 +105,7 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 	for f := range src.unsent {
 		if size >= batchBytes {
 			u.More = true
-			signal(src.wake)
+			kernel.Signal(src.wake)
 			return u
 		}
 		delete(src.unsent, f)
@@ -156,9 +156,9 @@ func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *t
 	src.delivered++
 	src.synced = max(src.synced, b.Synced)
 	s.mu.Unlock()
-	signal(src.wake)
+	kernel.Signal(src.wake)
 	if b.Synced != 0 {
-		s.changed.notify()
+		s.changed.Broadcast()
 	}
 	return true
 }

@@ -28,7 +28,7 @@ func (s *Service) Sync(ctx context.Context) error {
 	s.version++
 	version := s.version
 	for _, src := range s.sources {
-		signal(src.wake)
+		kernel.Signal(src.wake)
 	}
 	s.mu.Unlock()
 	if err := s.Retains.wait(ctx); err != nil {
@@ -45,7 +45,7 @@ func (s *Service) Sync(ctx context.Context) error {
 // most 10 seconds, and otherwise costs two atomic loads.
 func (s *Service) AwaitFilters(stop <-chan struct{}) {
 	for s.ready.Load() != s.lease.Load() {
-		changed := s.changed.next()
+		changed := s.changed.Wait()
 		if s.ready.Load() == s.lease.Load() || !s.cfg.Controller.HasLease() {
 			return
 		}
@@ -71,7 +71,7 @@ func (s *Service) fetchFilters(lease uint64) {
 	for old := s.ready.Load(); old < lease && !s.ready.CompareAndSwap(old, lease); {
 		old = s.ready.Load()
 	}
-	s.changed.notify()
+	s.changed.Broadcast()
 }
 
 // awaitPeers waits until every other process is done or has no lease. check runs under s.mu.
@@ -86,7 +86,7 @@ func (s *Service) awaitPeers(ctx context.Context, check func(id kernel.ProcessID
 	poll := time.NewTicker(leasePoll)
 	defer poll.Stop()
 	for first, ask := true, false; ; first = false {
-		changed, late := s.changed.next(), ""
+		changed, late := s.changed.Wait(), ""
 		s.mu.Lock()
 		for id, node := range waiting {
 			done, connected := check(id, node)
@@ -131,7 +131,7 @@ func (s *Service) keepLeased(ctx context.Context, processes map[kernel.ProcessID
 // generation and waits for the earlier ones: they were routed without it, so it must find them
 // among the retained messages. It is safe for concurrent use.
 type Barrier struct {
-	changed broadcast // a generation has ended
+	changed kernel.Notifier // a generation has ended
 
 	mu         sync.Mutex
 	generation uint64
@@ -157,7 +157,7 @@ func (b *Barrier) End(generation uint64) {
 	b.open[generation]--
 	if b.open[generation] == 0 {
 		delete(b.open, generation)
-		b.changed.notify()
+		b.changed.Broadcast()
 	}
 }
 
@@ -191,7 +191,7 @@ func (b *Barrier) pending(last uint64) <-chan struct{} {
 	defer b.mu.Unlock()
 	for generation := range b.open {
 		if generation <= last {
-			return b.changed.next()
+			return b.changed.Wait()
 		}
 	}
 	return nil

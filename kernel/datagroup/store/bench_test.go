@@ -38,7 +38,7 @@ func (c *counter) Deliver(batch []kernel.Delivery) {
 	}
 	c.member.Credit(len(batch))
 	if c.got.Add(int64(len(batch))) >= c.want {
-		signal(c.reached)
+		kernel.Signal(c.reached)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
@@ -31,7 +32,7 @@ func (d *drivers) start(g *Replica) {
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.settle = make(chan struct{}, 1)
 	d.started = true
-	g.prop.delay = func() { signal(d.settle) }
+	g.prop.delay = func() { kernel.Signal(d.settle) }
 	g.kv.Pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
 	for _, s := range g.shards {
 		d.wg.Go(func() { d.shard(s) })
@@ -42,7 +43,7 @@ func (d *drivers) start(g *Replica) {
 	if g.snapshots != nil {
 		g.snapshots.Pause, g.fetcher.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(g.fetcher) })
-		d.wg.Go(func() { g.snapshots.Run(d.ctx, g.prop.unblocked.broadcast) }) // delayed publishers check again after each step
+		d.wg.Go(func() { g.snapshots.Run(d.ctx, g.prop.unblocked.Broadcast) }) // delayed publishers check again after each step
 		d.wg.Go(func() { d.compact(g.compactor) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
@@ -225,13 +226,13 @@ func (rep *Replica) tick() {
 	}
 	switch {
 	case rep.spiller != nil:
-		signal(rep.spiller.wake)
+		kernel.Signal(rep.spiller.wake)
 	case rep.snapshots == nil || rep.leading.Load() == 0:
 	case rep.disk.low.Load() && rep.snapshots.Wasteful():
 		rep.snapshots.ProposeFlush()
 	default:
 		rep.snapshots.Reclaim(rep.clock.mono(), rep.disk.freeBytes.Load(), rep.disk.floor)
-		signal(rep.compactor.wake)
+		kernel.Signal(rep.compactor.wake)
 	}
 	for _, s := range rep.shards {
 		s.ask(s.tick)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
@@ -21,7 +22,7 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 			return err
 		},
 		CompactFailed: rep.compactor.failed,
-		CompactEnded:  func() { signal(rep.compactor.wake) },
+		CompactEnded:  func() { kernel.Signal(rep.compactor.wake) },
 	}, kept)
 }
 

@@ -161,7 +161,7 @@ func (a *answers) Flush() {
 	a.mu.Lock()
 	a.flushed = true
 	a.mu.Unlock()
-	signal(a.changed)
+	kernel.Signal(a.changed)
 }
 
 // wait waits for n results and returns them by token.
@@ -219,14 +219,14 @@ func (s *sink) Deliver(batch []kernel.Delivery) {
 		}
 	}
 	s.mu.Unlock()
-	signal(s.changed)
+	kernel.Signal(s.changed)
 }
 
 func (s *sink) Ended(reason error) {
 	s.mu.Lock()
 	s.ended = reason
 	s.mu.Unlock()
-	signal(s.changed)
+	kernel.Signal(s.changed)
 }
 
 // wait waits for n deliveries in total and returns them.

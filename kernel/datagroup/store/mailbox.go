@@ -1,6 +1,10 @@
 package store
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
 
 // mailbox hands items to one goroutine. The poster never waits, and wakes the
 // receiver only when the box was empty.
@@ -29,7 +33,7 @@ func (m *mailbox[T]) post(items ...T) bool {
 	m.items = append(m.items, items...)
 	m.mu.Unlock()
 	if was == 0 {
-		signal(m.wake)
+		kernel.Signal(m.wake)
 	}
 	return true
 }
@@ -60,18 +64,11 @@ func (m *mailbox[T]) close() {
 	m.mu.Lock()
 	m.closed = true
 	m.mu.Unlock()
-	signal(m.wake)
+	kernel.Signal(m.wake)
 }
 
 func (m *mailbox[T]) isClosed() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.closed
-}
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

@@ -58,7 +58,7 @@ type proposer struct {
 	waiting     bool            // settleTimeout will be called
 	lapsed      bool            // settlements have waited long enough
 	bytes       atomic.Int64
-	unblocked   notifier
+	unblocked   kernel.Notifier
 
 	tails   map[PartitionID]*tail
 	changes changes
@@ -442,7 +442,7 @@ func (p *proposer) drop(err *kernel.Error, stop bool) {
 	p.mu.Unlock()
 	p.out.post(gone...)
 	if stopped {
-		p.unblocked.broadcast()
+		p.unblocked.Broadcast()
 	}
 }
 
@@ -644,7 +644,7 @@ func (p *proposer) completed(proposals []*proposal) {
 	}
 	p.mu.Unlock()
 	if p.bytes.Add(-bytes) <= p.shared.inFlight(p.limit)/2 {
-		p.unblocked.broadcast()
+		p.unblocked.Broadcast()
 	}
 }
 
@@ -681,7 +681,7 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 	timer := time.NewTimer(maxPublishDelay)
 	defer timer.Stop()
 	for {
-		opened := p.unblocked.wait()
+		opened := p.unblocked.Wait()
 		if !p.congested() {
 			return nil
 		}
@@ -698,30 +698,5 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 		case <-timer.C:
 			return nil // on a slow disk, continue up to Append's limit
 		}
-	}
-}
-
-// notifier wakes all its waiters at once.
-type notifier struct {
-	mu sync.Mutex
-	ch chan struct{} // nil without waiters
-}
-
-// wait returns a channel that the next broadcast closes.
-func (g *notifier) wait() <-chan struct{} {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.ch == nil {
-		g.ch = make(chan struct{})
-	}
-	return g.ch
-}
-
-func (g *notifier) broadcast() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.ch != nil {
-		close(g.ch)
-		g.ch = nil
 	}
 }

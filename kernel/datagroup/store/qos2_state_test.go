@@ -36,7 +36,7 @@ func (p *pinner) note(list *[]uint16, packetIDs []uint16, err error) {
 		p.errs = append(p.errs, err)
 	}
 	p.mu.Unlock()
-	signal(p.changed)
+	kernel.Signal(p.changed)
 }
 
 func (p *pinner) waitPins(t testing.TB, pinned, taken int) {

@@ -86,7 +86,7 @@ func newGroup(cfg Config) *Replica {
 		g.prop.completed(proposals)
 		g.disk.wrote(g.metrics.Bytes.Load())
 		if g.spiller != nil && g.spiller.due() {
-			signal(g.spiller.wake)
+			kernel.Signal(g.spiller.wake)
 		}
 	}
 	g.out.write = func(list []kvstate.Write) error {

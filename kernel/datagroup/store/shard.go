@@ -122,7 +122,7 @@ func (b *inbox) add(events []event, m *Consumer) bool {
 	}
 	b.mu.Unlock()
 	if was == 0 {
-		signal(b.wake)
+		kernel.Signal(b.wake)
 	}
 	return true
 }
@@ -154,7 +154,7 @@ func (b *inbox) close() {
 	b.mu.Lock()
 	b.closed = true
 	b.mu.Unlock()
-	signal(b.wake)
+	kernel.Signal(b.wake)
 }
 
 func (s *shard) post(events []event) {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -102,7 +103,7 @@ func (s *spiller) run(ctx context.Context) {
 			return
 		}
 		ok := s.step(ctx)
-		s.g.prop.unblocked.broadcast()
+		s.g.prop.unblocked.Broadcast()
 		if !ok && !s.g.drivers.sleep(spillRetry) {
 			return
 		}
@@ -151,7 +152,7 @@ func (s *spiller) merge(ctx context.Context) {
 	err := s.write(ctx, func(id uint64) *log.Plan { return s.log.Merge(id, ids...) })
 	if err == nil {
 		s.g.metrics.Merges.Add(1)
-		signal(s.wake) // to delete the sources
+		kernel.Signal(s.wake) // to delete the sources
 		return
 	}
 	if errors.Is(err, log.ErrCorrupt) {

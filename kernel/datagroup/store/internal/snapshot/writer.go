@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
@@ -127,7 +128,7 @@ func (w *Writer) Run(ctx context.Context, stepped func()) {
 			more, err = w.Step()
 			w.failing.Store(err != nil && pause >= flushLogThreshold)
 			stepped()
-			signal(w.stepped)
+			kernel.Signal(w.stepped)
 			if err == nil {
 				if w.Metrics.Checkpoints.Load() > made {
 					pause = flushRetry
@@ -148,14 +149,7 @@ func (w *Writer) Run(ctx context.Context, stepped func()) {
 }
 
 // Wake makes Run try the next job.
-func (w *Writer) Wake() { signal(w.wake) }
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
+func (w *Writer) Wake() { kernel.Signal(w.wake) }
 
 func (w *Writer) post(j *Job) {
 	w.mu.Lock()
