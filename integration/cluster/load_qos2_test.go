@@ -53,7 +53,9 @@ func (r *roamer) connect() error {
 		defer old.Close()
 	}
 	r.epoch++
-	r.conn, r.in, r.until = conn, bufio.NewReader(conn), time.Now().Add(r.lifetime())
+	r.conn = conn
+	r.in = bufio.NewReader(conn)
+	r.until = time.Now().Add(r.lifetime())
 	expiry, window := uint32(math.MaxUint32), uint16(20)
 	if err := r.write(&packets.Connect{
 		ProtocolName: "MQTT", ProtocolVersion: 5, ClientID: r.name,

@@ -98,7 +98,9 @@ func start(ctx context.Context, bin, dir string) (*broker, error) {
 		}
 		return free
 	}
-	b.amqp, b.mqtt, b.kafka = listener("--amqp", "127.0.0.1:5672"), listener("--mqtt", "127.0.0.1:1883"), listener("--kafka", "127.0.0.1:9092")
+	b.amqp = listener("--amqp", "127.0.0.1:5672")
+	b.mqtt = listener("--mqtt", "127.0.0.1:1883")
+	b.kafka = listener("--kafka", "127.0.0.1:9092")
 	b.http = listener("--http", "127.0.0.1:15672")
 	b.cmd = exec.Command(bin, args...)
 	stderr, err := b.cmd.StderrPipe()

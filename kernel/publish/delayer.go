@@ -226,7 +226,9 @@ func (d *delayer) trim() (wait time.Duration, ok bool) {
 			next, ok = min(next, l.leave), true
 		} else if l.unwatch == nil || start != l.watched { // a trim fires the watch too
 			l.stopWatching()
-			l.leave, l.watched, l.unwatch = 0, start, l.part.Watch(l.next, d.wake)
+			l.leave = 0
+			l.watched = start
+			l.unwatch = l.part.Watch(l.next, d.wake)
 		}
 	}
 	return time.Duration(min(max(next-now, 0), delayPoll.Milliseconds())) * time.Millisecond, ok

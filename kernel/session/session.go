@@ -143,7 +143,9 @@ func newWill(c *topology.Client, w *kernel.Will) (*sessionpb.Will, error) {
 }
 
 func (h *Session) restore(res *sessionpb.AttachResponse) {
-	h.epoch, h.durable, h.logName = res.Epoch, res.Durable, h.name.String()
+	h.epoch = res.Epoch
+	h.durable = res.Durable
+	h.logName = h.name.String()
 	h.restorePacketIDs(res)
 	if !res.Present {
 		return

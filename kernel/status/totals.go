@@ -149,7 +149,10 @@ func (c *totalsCache) forgetOldRuns() {
 	for _, key := range slices.SortedFunc(maps.Keys(c.runs), func(x, y runKey) int { return cmp.Compare(y.started, x.started) }) {
 		if !hasLater[key.node] {
 			hasLater[key.node] = true
-		} else if past++; past > maxPastRuns {
+			continue
+		}
+		past++
+		if past > maxPastRuns {
 			delete(c.runs, key)
 		}
 	}

@@ -107,8 +107,11 @@ func (n *node[V]) remove(k string) (*node[V], bool) {
 		c.items = slices.Clone(n.items)
 		c.children[i], last = n.children[i].removeLast()
 		c.items[i] = last
-	} else if c.children[i], found = n.children[i].remove(k); !found {
-		return n, false
+	} else {
+		c.children[i], found = n.children[i].remove(k)
+		if !found {
+			return n, false
+		}
 	}
 	c.rebalance(i)
 	return c, true

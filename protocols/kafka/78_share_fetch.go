@@ -82,10 +82,13 @@ func (f *shareFetch) run(ctx context.Context, c *conn, clientID string) shareErr
 	wait := s.acknowledge(acks, req.IsRenewAck)
 	if req.ShareSessionEpoch == closeSessionEpoch {
 		s.close()
-	} else if s.dropIdleTopics(); !req.IsRenewAck {
-		f.prepare()
-		f.acquire(ctx)
-		f.addRecords()
+	} else {
+		s.dropIdleTopics()
+		if !req.IsRenewAck {
+			f.prepare()
+			f.acquire(ctx)
+			f.addRecords()
+		}
 	}
 	wait(ctx)
 	for _, a := range acks {

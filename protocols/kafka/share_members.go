@@ -154,7 +154,9 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 	if s.groups == nil {
 		s.groups = map[coordinator.Key]*shareMembership{}
 	}
-	g.members[m.id], s.groups[key], s.bytes = m, g, bytes
+	g.members[m.id] = m
+	s.groups[key] = g
+	s.bytes = bytes
 	return m.epoch, true
 }
 

@@ -59,7 +59,9 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if qos > 2 {
 		return usage("--qos must be 0, 1 or 2")
 	}
-	s.Address, s.User, s.Password = firstOf(s.Address, address), firstOf(s.User, os.Getenv(envUser)), firstOf(s.Password, os.Getenv(envPassword))
+	s.Address = firstOf(s.Address, address)
+	s.User = firstOf(s.User, os.Getenv(envUser))
+	s.Password = firstOf(s.Password, os.Getenv(envPassword))
 	if s.User == "" && s.Tenant != "" {
 		s.User = defaultUser // an anonymous client cannot select a tenant
 	}

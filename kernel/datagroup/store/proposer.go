@@ -313,7 +313,9 @@ func (p *proposer) failed(counter uint64, cause error) {
 		f.Err = errNotApplied
 		p.out.post(f)
 	} else {
-		f.unknown, f.suspect, f.deadline = true, max(p.log.Candidacy(), f.term), p.clock.mono()+int64(unknownTimeout)
+		f.unknown = true
+		f.suspect = max(p.log.Candidacy(), f.term)
+		f.deadline = p.clock.mono() + int64(unknownTimeout)
 	}
 	wait, came := p.later(), p.reachedTerm
 	p.mu.Unlock()

@@ -68,7 +68,9 @@ func (p *wpinner) here() bool {
 			p.leave()
 			return false
 		}
-		l.m, l.sh, p.link = m, m.share, l
+		l.m = m
+		l.sh = m.share
+		p.link = l
 		p.ask()
 	}
 	return p.told()

@@ -134,7 +134,9 @@ func (r *Reader) Release() {
 	if len(r.buf) == readerSmall {
 		smallBuffers.Put((*[readerSmall]byte)(r.buf))
 	}
-	r.buf, r.r, r.w = nil, 0, 0
+	r.buf = nil
+	r.r = 0
+	r.w = 0
 }
 
 // account asks Grow for a buffer of size bytes.
@@ -180,7 +182,10 @@ func (r *Reader) prepareBuffer() bool {
 		}
 		grown := make([]byte, size)
 		copy(grown, r.buf[r.r:r.w])
-		r.buf, r.r, r.w, r.smallReads = grown, 0, left, 0
+		r.buf = grown
+		r.r = 0
+		r.w = left
+		r.smallReads = 0
 		return true
 	}
 	if r.r > 0 {

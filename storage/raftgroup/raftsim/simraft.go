@@ -82,7 +82,9 @@ func (n *SimNode) receive(m *simMessage) {
 }
 
 func (n *SimNode) answer(m *simMessage, a simMessage) {
-	a.from, a.to, a.term = n.self, m.from, n.term
+	a.from = n.self
+	a.to = m.from
+	a.term = n.term
 	n.net.send(a)
 }
 
