@@ -53,7 +53,7 @@ def find_leader(brokers):
                 f = status(b)
             except OSError:
                 continue
-            if f.get('trivium_raft_leader{group="1"}') == 1 and all(v == 3 for k, v in f.items() if "voters" in k):
+            if f.get('trivium_raft_leader{data_group="1"}') == 1 and all(v == 3 for k, v in f.items() if "voters" in k):
                 return b
         time.sleep(0.1)
     sys.exit("no Trivium leader with three voters")

@@ -58,7 +58,7 @@ func TestClusterCommands(t *testing.T) {
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "can become leader again")
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command
-		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the leader of group 1")
+		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the leader of data group 1")
 		serves(n)
 	}
 	want(third, "cluster rebalance --wait", 0, "leaders by group: ")

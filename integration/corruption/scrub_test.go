@@ -18,12 +18,12 @@ func TestScrub(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
 	produceUntilFlushed(t, b, "log")
-	const pass = `trivium_log_scrub_passes_total{group="1"} `
+	const pass = `trivium_log_scrub_passes_total{data_group="1"} `
 	harness.Wait(t, harness.Timeout, "a pass", func() bool {
 		text := metrics(t, b)
-		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{group="1"} 0`)
+		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{data_group="1"} 0`)
 	})
-	expectMetrics(t, b, `trivium_log_scrub_corrupt_segments{group="1"} 0`)
+	expectMetrics(t, b, `trivium_log_scrub_corrupt_segments{data_group="1"} 0`)
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, b.Output())
 	}
@@ -34,7 +34,7 @@ func TestScrub(t *testing.T) {
 
 	b.Run()
 	harness.Wait(t, harness.Timeout, "corruption to be detected", func() bool {
-		return strings.Contains(metrics(t, b), `trivium_log_scrub_corrupt_segments{group="1"} 1`) &&
+		return strings.Contains(metrics(t, b), `trivium_log_scrub_corrupt_segments{data_group="1"} 1`) &&
 			strings.Contains(metrics(t, b), `trivium_log_corrupt_records{first="40"`)
 	})
 	expectMetrics(t, b, `trivium_log_corrupt_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,

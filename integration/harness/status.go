@@ -28,7 +28,7 @@ type Status struct {
 
 // StatusGroup is a Raft group. It names nodes by their IDs.
 type StatusGroup struct {
-	Group    uint32   `json:"group"`
+	Group    uint32   `json:"data_group"`
 	Leader   string   `json:"leader"`
 	Term     uint64   `json:"term"`
 	Voters   []string `json:"voters"`
@@ -46,7 +46,7 @@ type StatusNode struct {
 	Slow     bool   `json:"disk_slow"`
 	Version  string `json:"version"`
 	Replicas []struct {
-		Group           uint32 `json:"group"`
+		Group           uint32 `json:"data_group"`
 		Leads           bool   `json:"leader"`
 		Votes           bool   `json:"voter"`
 		FullyReplicated bool   `json:"fully_replicated"`
@@ -57,7 +57,7 @@ type StatusNode struct {
 // remaining state of a data group, or the catalog.
 type Checksum struct {
 	Catalog   bool   `json:"catalog"`
-	Group     uint32 `json:"group"`
+	Group     uint32 `json:"data_group"`
 	Vhost     string `json:"vhost"`
 	Topic     string `json:"topic"`
 	Partition uint64 `json:"partition"`

@@ -211,7 +211,7 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	for _, want := range []string{
 		`trivium_messages_received_total{protocol="amqp"} 5`, `trivium_messages_delivered_total{protocol="amqp"} 1`,
 		`trivium_messages_settled_total{protocol="amqp"} 1`,
-		`trivium_commit_seconds_bucket{group="1",le="0.001"}`, "trivium_wal_syncs_total",
+		`trivium_commit_seconds_bucket{data_group="1",le="0.001"}`, "trivium_wal_syncs_total",
 	} {
 		if !strings.Contains(metrics, want) {
 			t.Errorf("/metrics lacks %s", want)

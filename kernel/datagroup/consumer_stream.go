@@ -55,7 +55,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	go s.send(stream, c)
 	go func() {
 		err := s.receive(stream)
-		c.cfg.Logger.Debug().Err(err).Stringer("group", g.loc).Msg("lost the stream to a leader; consumers join again")
+		c.cfg.Logger.Debug().Err(err).Stringer("location", g.loc).Msg("lost the stream to a leader; consumers join again")
 		cancel()
 		s.end()
 		unlink()

@@ -36,7 +36,7 @@ var (
 
 	descPatternTimeouts = desc("pattern_timeouts_total", "Permission and policy matches that exceeded their time limit and counted as no match.")
 
-	descPressed = desc("publishes_refused_total", "Publishes refused because the node was short of disk or memory.", "group")
+	descPressed = desc("publishes_refused_total", "Publishes refused because the node was short of disk or memory.", "data_group")
 
 	descConnections = desc("connections", "Connections open on this node.")
 	descQueues      = desc("queues", "Queues and share groups that this node leads.")
@@ -46,19 +46,19 @@ var (
 	descHeld        = desc("queue_messages_unacked", "Messages delivered and not settled, in the share groups that this node leads.")
 
 	descRedelivered = desc("messages_redelivered_total", "Deliveries that were marked as redelivered.")
-	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "group")
-	descEntries     = desc("log_entries_total", "Log entries applied.", "group")
+	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "data_group")
+	descEntries     = desc("log_entries_total", "Log entries applied.", "data_group")
 	descDeadLetters = desc("dead_letters_total", "Dead letters accepted by a queue.")
 	descKept        = desc("dead_letters_kept_total", "Dead-letter attempts that must be retried because a target was missing or refused them.")
 	descDenied      = desc("dead_letters_denied_total", "Dead letters kept because the permissions of their queue's declarer leave them without a target.")
-	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "group")
-	descFlushFailed = desc("log_flush_failures_total", "Failed flushes of the write-ahead log to segment files.", "group")
-	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "group")
-	descScrubbed    = desc("log_scrub_bytes_total", "Segment bytes read by integrity checks.", "group")
-	descScrubBad    = desc("log_scrub_corrupt_segments", "Corrupt segments found by the last integrity check.", "group")
-	descCompactions = desc("log_key_compactions_total", "Steps of key compaction (cleanup.policy=compact).", "group")
-	descMerges      = desc("log_merges_total", "Segment compactions.", "group")
-	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "group")
+	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "data_group")
+	descFlushFailed = desc("log_flush_failures_total", "Failed flushes of the write-ahead log to segment files.", "data_group")
+	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "data_group")
+	descScrubbed    = desc("log_scrub_bytes_total", "Segment bytes read by integrity checks.", "data_group")
+	descScrubBad    = desc("log_scrub_corrupt_segments", "Corrupt segments found by the last integrity check.", "data_group")
+	descCompactions = desc("log_key_compactions_total", "Steps of key compaction (cleanup.policy=compact).", "data_group")
+	descMerges      = desc("log_merges_total", "Segment compactions.", "data_group")
+	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "data_group")
 )
 
 // Describe implements prometheus.Collector. It omits the stores' commit histograms, whose labels

@@ -38,7 +38,7 @@ func (mgr *Manager) Move(ctx context.Context, group uint32, node string) error {
 		return errStarting
 	}
 	if d, ok := r.Catalog.State().DataGroup(group); group != metasvc.CatalogGroup && (!ok || abandoned(d)) {
-		return kernel.Errorf(kernel.CodeNotFound, "group", fmt.Sprint(group), "no such group")
+		return kernel.Errorf(kernel.CodeNotFound, "data group", fmt.Sprint(group), "no such data group")
 	}
 	// Transfer first, so that a refused transfer leaves no pin.
 	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_MOVE, Group: group, Node: []byte(node)})
@@ -130,7 +130,7 @@ func (mgr *Manager) move(ctx context.Context, g *Replica, node string) error {
 	case m.Draining:
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is draining: undo the drain first")
 	case !slices.Contains(mgr.groupInfo(g).Voters, m.Raft):
-		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is not a voter in group %d", g.ID)
+		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is not a voter in %s", kernel.Location{Group: g.ID})
 	}
 	mgr.askAll(ctx, []peer{{Raft: m.Raft}}, askTime) // the cached status may be stale
 	switch v := mgr.view(); {
@@ -222,14 +222,14 @@ func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
 	case !slices.Contains(g.Voters, m.Raft):
 		return nil
 	case left == 0:
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "node is the last voter in group %d", group)
+		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "node is the last voter in %s", kernel.Location{Group: group})
 	case !v.up(m.Raft) && alive*2 <= left+1: // the leader has lost its quorum and is about to step down
 		return v.leaderless(group)
 	case alive*2 <= left: // force does not apply: the remaining voters must commit the removal
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "of the %d remaining voters in group %d only %d are reachable, which is not a quorum, "+
-			"so the removal could not be committed; remove the unreachable nodes first", left, group, alive)
+		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "of the %d remaining voters in %s only %d are reachable, which is not a quorum, "+
+			"so the removal could not be committed; remove the unreachable nodes first", left, kernel.Location{Group: group}, alive)
 	case whole == 0 && !force:
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "no other reachable node has all data of group %d", group)
+		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "no other reachable node has all data of %s", kernel.Location{Group: group})
 	}
 	return nil
 }

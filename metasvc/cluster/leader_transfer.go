@@ -75,7 +75,7 @@ func (mgr *Manager) transferStep(v *view, g *Replica, l *leadership) step {
 	transfer := func(to, reason string) step {
 		l.better, l.preferred = transferCandidate{}, transferCandidate{} // each attempt pauses clients
 		return func(ctx context.Context) error {
-			mgr.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership " + reason)
+			mgr.log.Info().Uint32("data_group", g.ID).Str("to", to).Msg("transferring leadership " + reason)
 			return g.handOver(ctx, to)
 		}
 	}
@@ -149,7 +149,7 @@ var errNoSuccessor = errors.New("no other voter can take over leadership")
 func (mgr *Manager) transferAway(ctx context.Context, v *view, g *Replica) error {
 	err := errNoSuccessor
 	for _, to := range v.successors(g.ID) {
-		mgr.log.Info().Uint32("group", g.ID).Str("to", to).Msg("transferring leadership")
+		mgr.log.Info().Uint32("data_group", g.ID).Str("to", to).Msg("transferring leadership")
 		err = g.handOver(ctx, to)
 		if leads, _ := g.Raft.Leader(); err == nil || !leads || ctx.Err() != nil {
 			break
@@ -177,7 +177,7 @@ func (mgr *Manager) Resign(ctx context.Context) {
 		}
 		transfers.Go(func() {
 			if err := mgr.transferAway(ctx, v, g); err != nil {
-				mgr.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
+				mgr.log.Warn().Err(err).Uint32("data_group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
 			}
 		})
 	}

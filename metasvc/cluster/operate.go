@@ -94,8 +94,8 @@ func (v *view) leaderless(group uint32) error {
 			including = ", including this node"
 		}
 	}
-	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader: of %d voters in group %d, %d are reachable%s; "+
-		"changes require a quorum; if the quorum is lost permanently, trivium recover --force-new-cluster continues with one node", len(g.GetVoters()), group, up, including)}
+	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader: of %d voters in %s, %d are reachable%s; "+
+		"changes require a quorum; if the quorum is lost permanently, trivium recover --force-new-cluster continues with one node", len(g.GetVoters()), kernel.Location{Group: group}, up, including)}
 }
 
 // awaitLeader waits until a group has a leader and returns its Raft ID.

@@ -155,7 +155,7 @@ func (mgr *Manager) start(t *task, group uint32, do step) {
 		defer cancel()
 		if err := do(ctx); err != nil && mgr.ctx.Err() == nil {
 			if t.logged.due(err) {
-				mgr.log.Warn().Err(err).Uint32("group", group).Msg("failed to reconcile cluster membership; retrying")
+				mgr.log.Warn().Err(err).Uint32("data_group", group).Msg("failed to reconcile cluster membership; retrying")
 			}
 			pause(mgr.ctx, changePause)
 		}
@@ -192,7 +192,7 @@ func (mgr *Manager) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup,
 	}
 	l.mark = mark{} // a learner must reach an index after its addition
 	return func(ctx context.Context) error {
-		log := mgr.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
+		log := mgr.log.Info().Uint32("data_group", g.ID).Str("node", c.server.ID)
 		switch c.act {
 		case stepDown:
 			return mgr.transferAway(ctx, v, g)

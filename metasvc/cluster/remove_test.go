@@ -89,7 +89,7 @@ func TestRemoveWithoutQuorum(t *testing.T) {
 	until(t, "the node is not the leader", func() bool { leads, _ := all[0].catalog.Raft().Leader(); return !leads })
 	begin := time.Now()
 	err := all[0].node.Remove(t.Context(), "2", true)
-	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of 3 voters in group 0, 1 are reachable, including this node") {
+	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of 3 voters in the catalog, 1 are reachable, including this node") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 3 voters reachable", err)
 	}
 	if !strings.Contains(err.Error(), "recover --force-new-cluster") {
@@ -108,7 +108,7 @@ func TestRemoveFailedNodeOfTwo(t *testing.T) {
 	until(t, "two voters", func() bool { return votes(all[0], all[1]) })
 	all[1].stop()
 	err := all[0].node.Remove(t.Context(), "2", true)
-	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of 2 voters in group 0, 1 are reachable, including this node") {
+	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of 2 voters in the catalog, 1 are reachable, including this node") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 2 voters reachable", err)
 	}
 	if m, ok := all[0].catalog.State().Node("2"); !ok || m.Leaving {

@@ -86,7 +86,7 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 	v, c := mgr.view(), mgr.replicas.Load().Catalog
 	var ops []catalog.Op
 	for _, g := range change(v) {
-		mgr.log.Info().Uint32("group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).Msg("assigning the replicas of a data group")
+		mgr.log.Info().Uint32("data_group", g.ID).Strs("replicas", g.Replicas).Bool("ready", g.Ready).Msg("assigning the replicas of a data group")
 		ops = append(ops, catalog.PutDataGroup{Group: g})
 	}
 	if len(ops) == 0 {
@@ -102,7 +102,7 @@ func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 	switch assigned := slices.Contains(d.Replicas, v.self); {
 	case assigned && g == nil:
 		return func(context.Context) error {
-			mgr.log.Info().Uint32("group", d.ID).Msg("opening a replica")
+			mgr.log.Info().Uint32("data_group", d.ID).Msg("opening a replica")
 			return mgr.openReplica(d.ID, d.Bootstrap == v.self && !d.Ready)
 		}
 	case assigned || g == nil:
@@ -138,7 +138,7 @@ func (mgr *Manager) release(ctx context.Context, g *Replica, raftID string) (*cl
 	}
 	status := mgr.groupInfo(g)
 	if !status.Leads || isMember(status, raftID) || !status.Committed {
-		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of group %d", g.ID)
+		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of data group %d", g.ID)
 	}
 	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term}, nil
 }
@@ -150,7 +150,7 @@ func (mgr *Manager) openReplica(id uint32, bootstrap bool) error {
 }
 
 func (mgr *Manager) dropReplica(id uint32, term, index uint64) error {
-	mgr.log.Info().Uint32("group", id).Msg("deleting a replica that is no longer assigned to this node")
+	mgr.log.Info().Uint32("data_group", id).Msg("deleting a replica that is no longer assigned to this node")
 	if err := mgr.replicas.Load().Drop(id, term, index); err != nil {
 		return errors.Join(err, mgr.openReplica(id, false))
 	}

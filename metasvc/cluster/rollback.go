@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -92,8 +93,8 @@ func (w *rollbackDetector) check(info *Info) *Refusal {
 		}
 		if want := p.committed(mine.Raft); term < p.term || last < want {
 			return &Refusal{Code: transport.CodeRolledBack, Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
-				"(group %d: term %d, last index %d; previously term %d, index %d): it was rolled back. Remove the node and let it join with an empty directory",
-				info.Raft, w.node.Self().Node, mine.ID, term, last, max(p.term, p.led), want)}
+				"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. Remove the node and let it join with an empty directory",
+				info.Raft, w.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, max(p.term, p.led), want)}
 		}
 	}
 	return nil
@@ -139,7 +140,7 @@ type watermarkFile struct {
 
 type watermarkEntry struct {
 	Raft  string `json:"raft"`
-	Group uint32 `json:"group"`
+	Group uint32 `json:"data_group"`
 	Term  uint64 `json:"term"`
 	Floor uint64 `json:"index"` // committed
 }

@@ -148,7 +148,7 @@ func (s service) Backup(req *clusterpb.BackupRequest, stream chunkSender) error 
 	}
 	g := s.replicas.Load().group(req.Group)
 	if g == nil || g.Backup == nil {
-		return fmt.Errorf("cluster: group %d is not available on this node", req.Group)
+		return fmt.Errorf("cluster: data group %d is not available on this node", req.Group)
 	}
 	return g.Backup(stream.Context(), chunkWriter{s: stream})
 }
@@ -160,7 +160,7 @@ func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) erro
 	}
 	g := s.replicas.Load().group(req.Group)
 	if g == nil || g.Segment == nil || req.From < 0 {
-		return fmt.Errorf("cluster: segment %d of group %d is not available on this node", req.Id, req.Group)
+		return fmt.Errorf("cluster: segment %d of data group %d is not available on this node", req.Id, req.Group)
 	}
 	select {
 	case s.sending <- struct{}{}:

@@ -90,7 +90,7 @@ type clusterNodeInfo struct {
 }
 
 type clusterReplicaInfo struct {
-	Group           uint32 `json:"group"`
+	Group           uint32 `json:"data_group"`
 	Leads           bool   `json:"leader"`
 	Votes           bool   `json:"voter"`
 	FullyReplicated bool   `json:"fully_replicated"`
@@ -99,7 +99,7 @@ type clusterReplicaInfo struct {
 }
 
 type clusterGroupInfo struct {
-	Group    uint32   `json:"group"`
+	Group    uint32   `json:"data_group"`
 	Leader   string   `json:"leader"`
 	Term     uint64   `json:"term"`
 	Commit   uint64   `json:"commit"`
@@ -135,7 +135,7 @@ func clusterStatus(c *call) error {
 // for the data group's tables and KV state, or for the catalog.
 type checksumInfo struct {
 	Catalog   bool   `json:"catalog,omitempty"`
-	Group     uint32 `json:"group,omitempty"`
+	Group     uint32 `json:"data_group,omitempty"`
 	Vhost     string `json:"vhost"`
 	Topic     string `json:"topic"`
 	Partition uint64 `json:"partition"`

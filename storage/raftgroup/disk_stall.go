@@ -78,7 +78,7 @@ func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
 }
 
 func (g *Group) logDiskStall() {
-	g.cfg.Logger.Error().Uint32("group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).Msg("log write has stalled; giving up leadership")
+	g.cfg.Logger.Error().Uint32("data_group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).Msg("log write has stalled; giving up leadership")
 }
 
 // withMute wraps a transport in a muteTransport.

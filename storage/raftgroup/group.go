@@ -59,7 +59,7 @@ func Open(cfg Config) (*Group, error) {
 	}
 	g := &Group{
 		cfg:      cfg,
-		logger:   newLogger(cfg.Logger.With().Uint32("group", cfg.Group.ID()).Logger()),
+		logger:   newLogger(cfg.Logger.With().Uint32("data_group", cfg.Group.ID()).Logger()),
 		store:    &store{Group: cfg.Group},
 		notify:   make(chan bool, 64),
 		observed: make(chan raft.Observation, 1),
@@ -221,8 +221,11 @@ func (g *Group) lead() (again bool) {
 	index, err := g.firstBarrier(r)
 	if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		g.refusals = 0
-	} else if g.refusals++; g.refusals == stallFactor {
-		g.failStop(r)
+	} else {
+		g.refusals++
+		if g.refusals == stallFactor {
+			g.failStop(r)
+		}
 	}
 	if err != nil {
 		return r.State() == raft.Leader // otherwise leadership is lost and a notification follows

@@ -22,7 +22,7 @@ type clusterInfo struct {
 
 // raftGroupInfo is one Raft group of a clusterInfo.
 type raftGroupInfo struct {
-	Group                      uint32
+	Group                      uint32 `json:"data_group"` // 0 is the catalog
 	Leader                     string
 	Voters, Learners, Replicas []string
 	Ready                      bool
@@ -90,8 +90,8 @@ func checkQuorum(raw json.RawMessage) error {
 			}
 		}
 		if up, need := len(g.Voters)-len(down), len(g.Voters)/2+1; len(g.Voters) > 0 && up < need {
-			return fmt.Errorf("quorum lost in Raft group %d: node %s reaches %d of %d voters, %d needed; unreachable: %s",
-				g.Group, s.Node, up, len(g.Voters), need, strings.Join(down, ", "))
+			return fmt.Errorf("quorum lost in %s: node %s reaches %d of %d voters, %d needed; unreachable: %s",
+				kernel.Location{Group: g.Group}, s.Node, up, len(g.Voters), need, strings.Join(down, ", "))
 		}
 	}
 	return nil
@@ -118,7 +118,7 @@ func (a *app) printCluster(raw json.RawMessage) error {
 		return err
 	}
 	fmt.Fprintln(a.out)
-	return a.print(lists.Groups, []column{{"group", "group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
+	return a.print(lists.Groups, []column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
 		{"voters", "voters"}, {"learners", "learners"}, {"replicas", "replicas"}})
 }
 
@@ -215,7 +215,7 @@ func (a *app) clusterMove() *cobra.Command {
 	cmd := a.verb("move GROUP NODE", "Transfer the leadership of a Raft group to a node", 2, 2, func(c *client, args []string) error {
 		group, err := strconv.ParseUint(args[0], 10, 32)
 		if err != nil {
-			return usage("%q is not a Raft group number", args[0])
+			return usage("%q is not the number of a data group, or 0 for the catalog", args[0])
 		}
 		start := time.Now()
 		if err := c.put(path("cluster", "groups", args[0], "leader"), map[string]string{"node": args[1]}); err != nil {
@@ -226,7 +226,7 @@ func (a *app) clusterMove() *cobra.Command {
 				return err
 			}
 		}
-		return a.report(start, map[string]any{"group": group, "leader": args[1]}, "node %s is the leader of group %d", cell(args[1]), group)
+		return a.report(start, map[string]any{"data_group": group, "leader": args[1]}, "node %s is the leader of %s", cell(args[1]), kernel.Location{Group: uint32(group)})
 	})
 	cmd.Long = "Transfer the leadership of a Raft group to one of its voters. The node stays the preferred\n" +
 		"leader of a data group until `trivium cluster rebalance`."

@@ -17,8 +17,8 @@ import (
 const twoNodes = `{"cluster":"c","node":"1","nodes":[
 {"name":"1","state":"leader","address":"h1:7420","draining":false,"disk_low":false,"disk_slow":false,"version":"1.0","listeners":{},"leads":[0,1],"replicas":[]},
 {"name":"2","state":"follower","address":"h2:7420","draining":true,"disk_low":true,"disk_slow":false,"version":"1.0","listeners":{},"leads":[],"replicas":[]}],
-"groups":[{"group":0,"leader":"1","term":3,"commit":17,"voters":["1","2"],"learners":[]},
-{"group":1,"leader":"1","term":4,"commit":99,"voters":["1"],"learners":["2"],"replicas":["1","2"]}]}`
+"groups":[{"data_group":0,"leader":"1","term":3,"commit":17,"voters":["1","2"],"learners":[]},
+{"data_group":1,"leader":"1","term":4,"commit":99,"voters":["1"],"learners":["2"],"replicas":["1","2"]}]}`
 
 func TestClusterStatus(t *testing.T) {
 	got, out, err := run(t, 200, twoNodes, "", "cluster", "status")
@@ -31,9 +31,9 @@ NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
 1     leader    0,1    false     false     false      h1:7420  1.0
 2     follower         true      true      false      h2:7420  1.0
 
-GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS  REPLICAS
-0      1       3     17      1,2               
-1      1       4     99      1       2         1,2
+DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS  REPLICAS
+0           1       3     17      1,2               
+1           1       4     99      1       2         1,2
 `
 	if out != want {
 		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
@@ -47,15 +47,15 @@ GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS  REPLICAS
 // then fails if quorum is lost, even though the queried node is healthy.
 func TestClusterStatusWithoutQuorum(t *testing.T) {
 	const left = `{"cluster":"c","node":"3","nodes":[{"name":"1","state":"unreachable"},{"name":"2","state":"%s"},{"name":"3","state":"follower"}],
-"groups":[{"group":0,"leader":"","voters":["1","2","3"]},{"group":1,"leader":"","voters":["1","2","3"]}]}`
+"groups":[{"data_group":0,"leader":"","voters":["1","2","3"]},{"data_group":1,"leader":"","voters":["1","2","3"]}]}`
 	for state, good := range map[string]bool{"unreachable": false, "refused": false, "catching up": true} {
 		for _, format := range []string{"table", "json"} {
 			_, out, err := run(t, 200, fmt.Sprintf(left, state), "", "cluster", "status", "-o", format)
 			if !strings.Contains(out, "follower") || (err == nil) != good || isUsage(err) {
 				t.Errorf("cluster status -o %s with node 2 %s: got output %q, error %v; want the node list, success = %t and no usage error", format, state, out, err, good)
 			}
-			if err != nil && !strings.Contains(err.Error(), "quorum lost in Raft group 0: node 3 reaches 1 of 3 voters, 2 needed; unreachable: 1, 2") {
-				t.Errorf("cluster status: got error %q, want it to report 1 of 3 voters reachable in group 0", err)
+			if err != nil && !strings.Contains(err.Error(), "quorum lost in the catalog: node 3 reaches 1 of 3 voters, 2 needed; unreachable: 1, 2") {
+				t.Errorf("cluster status: got error %q, want it to report 1 of 3 voters reachable in the catalog", err)
 			}
 		}
 	}
@@ -99,8 +99,8 @@ func TestClusterChangesAreReported(t *testing.T) {
 		{"drain 2", "node 2 is draining", `"draining": true, "node": "2"`},
 		{"drain 2 --wait", "node 2 is drained", `"draining": true, "leads": [], "node": "2"`},
 		{"drain 2 --undo", "node 2 can become leader again", `"draining": false, "node": "2"`},
-		{"move 1 1", "node 1 is the leader of group 1", `"group": 1, "leader": "1"`},
-		{"move 1 1 --wait", "node 1 is the leader of group 1", `"group": 1, "leader": "1", "seconds": S`},
+		{"move 1 1", "node 1 is the leader of data group 1", `"data_group": 1, "leader": "1"`},
+		{"move 1 1 --wait", "node 1 is the leader of data group 1", `"data_group": 1, "leader": "1", "seconds": S`},
 		{"rebalance", "leaders by group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
 		{"rebalance --wait", "leaders by group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
 	} {

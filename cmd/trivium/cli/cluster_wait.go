@@ -43,7 +43,7 @@ func awaitDrained(c *client, node string) error {
 
 // awaitLeader waits until node leads a Raft group.
 func awaitLeader(c *client, group uint32, node string) error {
-	return await(c, fmt.Errorf("node %s does not lead group %d after %v", node, group, moveTimeout), func(s *clusterInfo) bool {
+	return await(c, fmt.Errorf("node %s does not lead %s after %v", node, kernel.Location{Group: group}, moveTimeout), func(s *clusterInfo) bool {
 		return slices.ContainsFunc(s.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
 	})
 }

@@ -19,7 +19,7 @@ func changing(t *testing.T, leaders ...string) (asked *int) {
 		if r.Method == http.MethodGet {
 			*asked++
 		}
-		_, _ = io.WriteString(w, strings.Replace(twoNodes, `"group":1,"leader":"1"`, `"group":1,"leader":"`+leader+`"`, 1))
+		_, _ = io.WriteString(w, strings.Replace(twoNodes, `"data_group":1,"leader":"1"`, `"data_group":1,"leader":"`+leader+`"`, 1))
 	}))
 	t.Cleanup(node.Close)
 	t.Setenv(envURL, node.URL)

@@ -176,7 +176,7 @@ func (l *Leader) deleteIfIdle(ctx context.Context, g *shareGroup) error {
 		err = nil
 	}
 	if err != nil && l.ctx.Err() == nil {
-		l.host.cfg.Logger.Error().Err(err).Stringer("group", g.addr).Msg("failed to delete an unused queue or share group; will retry")
+		l.host.cfg.Logger.Error().Err(err).Stringer("share_group", g.addr).Msg("failed to delete an unused queue or share group; will retry")
 	}
 	done()
 	return err
@@ -303,6 +303,6 @@ func (l *Leader) flushDeadLetters(id store.ShareGroupID, addr kernel.ShareGroupA
 		return
 	}
 	l.host.cfg.Discards.Add(kernel.DiscardDeadLetter, left, addr.DiscardSource())
-	l.host.cfg.Logger.Error().Stringer("group", addr).Int64("records", left).
+	l.host.cfg.Logger.Error().Stringer("share_group", addr).Int64("records", left).
 		Msg("failed to store pending dead letters before deleting the queue; they are lost")
 }

@@ -31,7 +31,7 @@ func (s *shard) checkTimeouts() {
 
 func (s *shard) timeOut(m *Consumer, timeout time.Duration) {
 	address := m.share.Address()
-	s.log.Warn().Str("vhost", address.Tenant).Stringer("group", address).Str("consumer", m.tag).Stringer("timeout", timeout).
+	s.log.Warn().Str("vhost", address.Tenant).Stringer("share_group", address).Str("consumer", m.tag).Stringer("timeout", timeout).
 		Msg("consumer did not acknowledge a delivery within consumer-timeout; its messages are requeued")
 	// Unlike end, this also reaches a stopped consumer, whose acks would otherwise be
 	// ignored without notice.

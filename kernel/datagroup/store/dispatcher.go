@@ -94,7 +94,7 @@ func (s *shard) handle(e *event) {
 		s.extended(p, e.Offset)
 	case fsm.EventSettled:
 		if err := s.settled(sh, p, e.Data); err != nil {
-			s.log.Error().Err(err).Uint64("group", uint64(sh.ID)).Msg("failed to decode a settlement in the log; messages may be redelivered")
+			s.log.Error().Err(err).Uint64("share_group", uint64(sh.ID)).Msg("failed to decode a settlement in the log; messages may be redelivered")
 		}
 	case fsm.EventTrimmed:
 		s.trimmed(p, e.Offset)

@@ -43,7 +43,7 @@ func newCommitHistogram(group uint32) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name:        "trivium_commit_seconds",
 		Help:        "Time from proposing a log entry to applying it.",
-		ConstLabels: prometheus.Labels{"group": label},
+		ConstLabels: prometheus.Labels{"data_group": label},
 		Buckets:     prometheus.ExponentialBuckets(62.5e-6, 2, 17),
 	})
 }

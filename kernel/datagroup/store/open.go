@@ -43,7 +43,7 @@ func Open(cfg Config) (*Replica, error) {
 	if err != nil {
 		g.closing = func() error { return nil }
 		g.Close()
-		return nil, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+		return nil, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	g.prop.log, g.snapshots.Raft = rg, rg
 	g.fetcher.SetInstall(g.installer(rg))
@@ -60,22 +60,22 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	var none checkpoint.Meta
 	store, err := checkpoint.Open(cfg.FS, path.Join(cfg.Dir, "checkpoints"))
 	if err != nil {
-		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	keys := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 	meta, sv, kept, err := snapshot.Load(store, keys)
 	if err != nil {
-		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	for _, cause := range store.Quarantined() {
 		cfg.Logger.Error().Err(cause).Msg("set a corrupt checkpoint aside; recovering from the previous one")
 	}
 	sole := cfg.Raft.Transport == nil || raftgroup.Sole(meta.Configuration, cfg.Raft.NodeID)
 	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Quarantined()) > 0, sole); err != nil {
-		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	if err := keys.Sweep(snapshot.KVFiles(kept)); err != nil {
-		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	g := newGroup(cfg)
 	g.kv, g.sole = keys, sole
@@ -91,7 +91,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	}
 	records, err := open(sole, snapshot.Manifests(kept)...)
 	if err != nil {
-		return nil, nil, none, fmt.Errorf("store: open group %d: %w", cfg.ID, err)
+		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	g.fsm.SetLog(records)
 	for _, missing := range records.Missing() {
@@ -122,7 +122,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
 	g.prop.room, g.prop.flushLags = g.checkDisk, g.flushLags
 	if err := g.fsm.Load(sv); err != nil {
-		return nil, nil, none, fmt.Errorf("store: open group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, records.Close()))
+		return nil, nil, none, fmt.Errorf("store: open data group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, records.Close()))
 	}
 	return g, store, meta, nil
 }

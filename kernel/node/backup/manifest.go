@@ -45,7 +45,7 @@ type backupManifest struct {
 
 // backupGroup is a Raft group in a backup.
 type backupGroup struct {
-	Group      uint32 `json:"group"`
+	Group      uint32 `json:"data_group"`
 	Checkpoint uint64 `json:"checkpoint"` // index
 	Last       uint64 `json:"last"`       // last index in the WAL
 	Term       uint64 `json:"term"`       // the node's term

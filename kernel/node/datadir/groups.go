@@ -95,7 +95,7 @@ func DropGroup(fsys vfs.FS, dir string, log *wal.Group, term, index uint64) erro
 		err = vfs.ReplaceFile(fsys, path.Join(dir, GroupDir(log.ID())+dropSuffix), data)
 	}
 	if err != nil {
-		return fmt.Errorf("delete the replica of group %d: %w", log.ID(), err)
+		return fmt.Errorf("delete the replica of data group %d: %w", log.ID(), err)
 	}
 	return FinishDrop(fsys, dir, log)
 }
@@ -122,7 +122,7 @@ func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("delete the replica of group %d: %w", log.ID(), err)
+		return fmt.Errorf("delete the replica of data group %d: %w", log.ID(), err)
 	}
 	return nil
 }

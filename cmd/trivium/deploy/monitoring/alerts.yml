@@ -15,13 +15,13 @@ groups:
           description: Check that the node is running and that the monitoring credentials are valid.
 
       - alert: TriviumNoLeader
-        expr: max by (job, group) (trivium_raft_leader) == 0
+        expr: max by (job, data_group) (trivium_raft_leader) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "Raft group {{ $labels.group }} of cluster {{ $labels.job }} has no leader"
-          description: Its queues are down; for group 0, all are. Run trivium cluster status and restore a majority of its replicas.
+          summary: "Data group {{ $labels.data_group }} of cluster {{ $labels.job }} has no leader"
+          description: Its queues are down; for 0, the catalog, all are. Run trivium cluster status and restore a majority of its replicas.
 
       - alert: TriviumMemberUnreachable
         expr: max by (job) (trivium_cluster_members{state="missing"}) > 0

@@ -19,20 +19,20 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_raft_leader{job="trivium",instance="n1",group="0"}', values: 1x30}
-      - {series: 'trivium_raft_leader{job="trivium",instance="n1",group="2"}', values: 0x30}
-      - {series: 'trivium_raft_leader{job="trivium",instance="n2",group="2"}', values: 0x30}
-      - {series: 'trivium_raft_leader{job="other",group="2",instance="a"}', values: 0x30}
-      - {series: 'trivium_raft_leader{job="other",group="2",instance="b"}', values: 1x30}
+      - {series: 'trivium_raft_leader{job="trivium",instance="n1",data_group="0"}', values: 1x30}
+      - {series: 'trivium_raft_leader{job="trivium",instance="n1",data_group="2"}', values: 0x30}
+      - {series: 'trivium_raft_leader{job="trivium",instance="n2",data_group="2"}', values: 0x30}
+      - {series: 'trivium_raft_leader{job="other",data_group="2",instance="a"}', values: 0x30}
+      - {series: 'trivium_raft_leader{job="other",data_group="2",instance="b"}', values: 1x30}
     alert_rule_test:
       - {alertname: TriviumNoLeader, eval_time: 0m, exp_alerts: []}
       - alertname: TriviumNoLeader
         eval_time: 25m
         exp_alerts:
-          - exp_labels: {job: trivium, group: "2", severity: critical}
+          - exp_labels: {job: trivium, data_group: "2", severity: critical}
             exp_annotations:
-              summary: Raft group 2 of cluster trivium has no leader
-              description: Its queues are down; for group 0, all are. Run trivium cluster status and restore a majority of its replicas.
+              summary: Data group 2 of cluster trivium has no leader
+              description: Its queues are down; for 0, the catalog, all are. Run trivium cluster status and restore a majority of its replicas.
 
   - interval: 1m
     input_series:
@@ -51,8 +51,8 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_raft_term{job="trivium",instance="n1",group="1"}', values: 1+1x30}
-      - {series: 'trivium_raft_term{job="other",group="1"}', values: 3x10 4x20}
+      - {series: 'trivium_raft_term{job="trivium",instance="n1",data_group="1"}', values: 1+1x30}
+      - {series: 'trivium_raft_term{job="other",data_group="1"}', values: 3x10 4x20}
     alert_rule_test:
       - alertname: TriviumFrequentElections
         eval_time: 25m
@@ -153,8 +153,8 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n1",group="1"}', values: 1x30}
-      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n2",group="1"}', values: 0x30}
+      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n1",data_group="1"}', values: 1x30}
+      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n2",data_group="1"}', values: 0x30}
     alert_rule_test:
       - alertname: TriviumCorruption
         eval_time: 25m

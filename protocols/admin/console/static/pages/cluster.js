@@ -75,11 +75,11 @@ function Members({ cluster }) {
     const node = cluster.nodes.find((n) => n.name === name);
     if (stateTones[node?.state] === "bad") return html`<${Badge} tone="bad">${name} down<//>`;
     if (group.learners.includes(name)) return html`<${Badge} tone="warn">${name} learner<//>`;
-    if (node?.replicas.some((r) => r.group === group.group && r.behind)) return html`<${Badge} tone="warn">${name} behind<//>`;
+    if (node?.replicas.some((r) => r.data_group === group.data_group && r.behind)) return html`<${Badge} tone="warn">${name} behind<//>`;
     return html`<${Badge} tone=${name === group.leader ? "good" : "neutral"}>${name}<//>`;
   };
   const groups = [
-    { title: "Group", cell: (g) => html`${g.group} <${Muted}>(${g.group === 0 ? "catalog" : "messages"})<//>` },
+    { title: "Data group", cell: (g) => html`${g.data_group} <${Muted}>(${g.data_group === 0 ? "catalog" : "messages"})<//>` },
     { title: "Leader", cell: (g) => g.leader || html`<${Badge} tone="bad">none<//>` },
     { title: "Replicas", cell: (g) => html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>` },
     numberColumn("Term", "term"),
