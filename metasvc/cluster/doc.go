@@ -1,12 +1,12 @@
 // Package cluster manages a node's cluster membership: its identity, its peers, and all
 // traffic between nodes, which shares one port.
 //
-// A [Node] is opened before the Raft groups, because it provides their transports. A new
+// A [Manager] is opened before the Raft groups, because it provides their transports. A new
 // node calls [Manager.Join]; a restarted member calls [Manager.Announce]. The cluster refuses a
 // node whose data directory was wiped, copied, rolled back or removed. After
 // [Manager.Attach], a reconciler makes the cluster follow the catalog:
 //
-//   - The catalog leader assigns replicas and preferred leaders to nodes (plan.go).
+//   - The catalog leader assigns replicas and preferred leaders to nodes (replica_placement.go).
 //   - Each node opens the replicas assigned to it and deletes the others (replicas.go).
 //   - Each group's leader adds, promotes and removes members one at a time (membership.go),
 //     and hands leadership to the preferred node (leader_transfer.go).
