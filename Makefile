@@ -6,7 +6,7 @@ VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version=$(VERSION)
 
 # Every go command, including those that tests start, uses the same flags, so each
-# package is compiled once. Only `make check` runs vet.
+# package is compiled once. Only `make check` runs vet, in golangci-lint.
 export GOFLAGS     := -trimpath -buildvcs=false -vet=off $(shell $(GO) env GOFLAGS)
 export CGO_ENABLED := 0
 
@@ -41,11 +41,28 @@ test-full: build clients ## the fast and the slow tests: clusters, crashes, Pyth
 generate: ## regenerate the protobuf and gRPC code from the .proto files
 	$(GO) tool -modfile=.ci/tools/go.mod buf generate --template .ci/tools/buf.gen.yaml
 
-check: ## gofmt, vet, staticcheck, import rules and documentation links
+# A linter is the binary in LINT_DIR or on the PATH. Without one, go builds the pinned version.
+GOLANGCI_LINT_VERSION := 2.12.2
+ACTIONLINT_VERSION    := 1.7.12
+GOVULNCHECK_VERSION   := 1.11.0
+LINT_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trivium/lint
+linter = $(or $(wildcard $(LINT_DIR)/bin/$1),$(shell command -v $1),$(GO) run $2)
+GOLANGCI_LINT ?= $(call linter,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION))
+ACTIONLINT    ?= $(call linter,actionlint,github.com/rhysd/actionlint/cmd/actionlint@v$(ACTIONLINT_VERSION))
+
+check: ## gofmt, golangci-lint, actionlint, import rules, and references in comments and documentation
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo "not formatted:"; gofmt -l $$(git ls-files '*.go'); exit 1; }
-	$(GO) vet ./...
-	$(GO) tool staticcheck ./...
-	$(GO) test ./integration/arch
+	$(GOLANGCI_LINT) run ./...
+	$(ACTIONLINT) .github/workflows/*.yml
+	$(GO) test -count=1 ./integration/arch
+
+.PHONY: linters govulncheck
+linters: ## install the linters with micromamba, so that `make check` need not compile them
+	ls $(LINT_DIR)/conda-meta/golangci-lint-$(GOLANGCI_LINT_VERSION)-*.json $(LINT_DIR)/conda-meta/actionlint-$(ACTIONLINT_VERSION)-*.json >/dev/null 2>&1 || \
+		micromamba create -q -y -p $(LINT_DIR) -c conda-forge golangci-lint=$(GOLANGCI_LINT_VERSION) actionlint=$(ACTIONLINT_VERSION)
+
+govulncheck: ## report known vulnerabilities in the code that Trivium calls; needs the network
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v$(GOVULNCHECK_VERSION) ./...
 
 race: ## all unit tests under the race detector; needs a C compiler
 	CGO_ENABLED=1 $(GO) test -race -timeout 60m ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...

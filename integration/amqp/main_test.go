@@ -65,6 +65,5 @@ func channel(t testing.TB, c *amqp091.Connection) *amqp091.Channel {
 
 // recoverAll is basic.recover.
 func recoverAll(ch *amqp091.Channel, requeue bool) error {
-	//lint:ignore SA1019 old clients use it
-	return ch.Recover(requeue)
+	return ch.Recover(requeue) //nolint:staticcheck // deprecated, but old clients use it
 }

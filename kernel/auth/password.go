@@ -3,7 +3,7 @@ package auth
 import (
 	"context"
 	"crypto/hmac"
-	"crypto/md5" //nolint:gosec // RabbitMQ's oldest format, for taking users over
+	"crypto/md5" // RabbitMQ's oldest format, for taking users over
 	"crypto/pbkdf2"
 	"crypto/rand"
 	"crypto/sha256"

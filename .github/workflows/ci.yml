@@ -1,0 +1,34 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    # .ci/run expects root on Debian. The cluster tests create network namespaces.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    env:
+      GOTOOLCHAIN: auto # the image may be older than the version in go.mod
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # some tests build an earlier commit
+      - uses: azure/setup-helm@v4
+      - name: Install Node.js, Python and iproute2
+        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 iproute2
+      - name: Let git read the checkout, which belongs to another user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
