@@ -1,5 +1,5 @@
-// Package arch holds the rules of the code base as tests: which package may
-// import which.
+// Package arch holds the rules of the code base as tests: which package may import which,
+// that comments and pages name only what exists, and rules of style that no linter has.
 package arch
 
 import (
@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -25,15 +26,19 @@ var allowedImports = []struct {
 	{"storage/vfs", nil},
 	{"storage/vfs/vfstest", []string{"storage/vfs"}},
 	{"storage/record", nil},
+	{"storage/codec", nil},
 	{"storage", []string{"storage"}},
 	{"sharegroup", []string{"sharegroup"}},
+	{"kernel/kernelpb", []string{"kernel"}},
 	{"kernel/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
+	{"kernel/policy", []string{"kernel"}},
+	{"kernel/auth", []string{"kernel"}},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
 	{"metasvc", []string{"kernel", "kernel/kernelpb", "metasvc", "storage"}},
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
-	{"protocols/kafka", append([]string{"protocols/kafka"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/auth/pattern"}, adapterImports...)},
+	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
@@ -45,10 +50,26 @@ var adapterImports = []string{
 	"kernel/session", "kernel/status", "kernel/topology", "kernel/metacache", "protocols/listener",
 }
 
+// kernelLayers orders the folders of kernel. A package may import its own folder and later ones.
+// Every package may import kernel and kernel/kernelpb, which import none of these.
+var kernelLayers = []string{
+	"broker", "status", "session", "publish", "consume", "retained", "transient", "consumergroup",
+	"topology", "users", "node", "datagroup", "metacache", "routing", "policy", "auth", "kernelpb",
+}
+
+// kernelLayer returns the position of a package of kernel in kernelLayers, or -1 if it has none.
+// Package kernel itself is the last.
+func kernelLayer(folder string) int {
+	if folder == "kernel" {
+		return len(kernelLayers)
+	}
+	return slices.IndexFunc(kernelLayers, func(layer string) bool { return under(folder, "kernel/"+layer) })
+}
+
 // storeUsers are the only kernel packages that may import the message store. They open it or
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
-	"kernel/node/backup", "kernel/node/datadir", "kernel/node", "kernel/datagroup/store",
+	"kernel/broker/brokertest", "kernel/node", "kernel/datagroup/store",
 	"kernel/consumergroup", "kernel/datagroup/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 
@@ -60,7 +81,7 @@ var storeLayers = []string{"entry", "dedup", "kvstate", "repair", "snapshot", "f
 // their subpackages.
 var (
 	publicKernelOnly = []string{"metasvc", "protocols"}
-	exact            = map[string]bool{"kernel": true, "kernel/broker": true, "protocols/listener": true}
+	exact            = map[string]bool{"kernel": true, "kernel/broker": true, "kernel/datagroup": true, "protocols/listener": true}
 )
 
 var forbiddenNames = []string{"common", "util", "utils", "helper", "helpers", "types", "interfaces", "pkg"}
@@ -71,8 +92,17 @@ type source struct {
 	set          *token.FileSet
 }
 
+// sources returns all Go files of the module. Callers must not change them.
 func sources(t *testing.T) []source {
 	t.Helper()
+	all, err := parseSources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+var parseSources = sync.OnceValues(func() ([]source, error) {
 	root := filepath.Join("..", "..")
 	var out []source
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -90,7 +120,7 @@ func sources(t *testing.T) []source {
 			return err
 		}
 		set := token.NewFileSet()
-		f, err := parser.ParseFile(set, path, raw, parser.ParseComments)
+		f, err := parser.ParseFile(set, path, raw, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
@@ -100,17 +130,17 @@ func sources(t *testing.T) []source {
 		})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
-}
+	return out, err
+})
 
 func under(folder, prefix string) bool {
 	return folder == prefix || strings.HasPrefix(folder, prefix+"/")
 }
 
 func allowed(folder, imported string) bool {
+	if under(folder, "kernel") && under(imported, "kernel") && kernelLayer(imported) < kernelLayer(folder) {
+		return false
+	}
 	const internal = "kernel/datagroup/store/internal/"
 	if layer, ok := strings.CutPrefix(folder, internal); ok && under(imported, "kernel/datagroup/store") {
 		below := slices.Index(storeLayers, strings.TrimPrefix(imported, internal))
@@ -150,6 +180,25 @@ func TestImportsPointOneWay(t *testing.T) {
 	}
 }
 
+func TestImportRulesRefuseUpwardImports(t *testing.T) {
+	for _, c := range [][2]string{
+		{"kernel", "kernel/auth"},
+		{"kernel/topology", "kernel/consume"},
+		{"kernel/metacache", "kernel/datagroup"},
+		{"kernel/datagroup", "kernel/datagroup/store"},
+		{"kernel/policy", "storage/wal"},
+		{"metasvc/cluster", "kernel/auth"},
+		{"storage/codec", "kernel"},
+		{"protocols/amqp", "kernel/datagroup/store"},
+		{"protocols/amqp", "kernel/datagroup/leader"},
+		{"protocols/mqtt", "protocols/amqp"},
+	} {
+		if allowed(c[0], c[1]) {
+			t.Errorf("%s may import %s, want it refused", c[0], c[1])
+		}
+	}
+}
+
 func TestEveryDirectoryHasImportRules(t *testing.T) {
 	for _, s := range sources(t) {
 		known := false
@@ -158,6 +207,9 @@ func TestEveryDirectoryHasImportRules(t *testing.T) {
 		}
 		if !known {
 			t.Errorf("%s: folder %s has no entry in allowedImports", s.path, s.folder)
+		}
+		if under(s.folder, "kernel") && kernelLayer(s.folder) < 0 {
+			t.Errorf("%s: folder %s has no entry in kernelLayers", s.path, s.folder)
 		}
 	}
 }

@@ -73,7 +73,8 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	harness.Wait(t, time.Minute, "data for every query", func() bool {
 		load()
 		for ; len(queries) > 0; queries = queries[1:] {
-			if failure = hasData(prometheus, queries[0]); failure != nil {
+			failure = hasData(prometheus, queries[0])
+			if failure != nil {
 				return false
 			}
 		}

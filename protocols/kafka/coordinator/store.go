@@ -182,7 +182,8 @@ func (c *Coordinator) load(l *load, epoch uint64, key Key) {
 	var m *groupMetadata
 	if err == OK && value != nil {
 		var bad error
-		if m, bad = decodeMetadata(value); bad != nil {
+		m, bad = decodeMetadata(value)
+		if bad != nil {
 			c.store.Unreadable(key, bad)
 			m = nil
 		}
