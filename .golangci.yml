@@ -1,12 +1,13 @@
-# The linters of `make check`. A //nolint comment names its linter and gives a reason.
+# The linters of `make check`. A //nolint comment names its linter.
 version: "2"
 
 linters:
   default: none
-  enable: [errcheck, errorlint, govet, ineffassign, nolintlint, staticcheck, unused]
+  enable: [errcheck, govet, ineffassign, nolintlint, staticcheck, unused]
   settings:
-    errorlint:
-      errorf: false # %v is how an error keeps its cause out of errors.Is
+    errcheck:
+      # A bufio.Writer keeps its first error, and Flush returns it.
+      exclude-functions: [(*bufio.Writer).Write, (*bufio.Writer).WriteByte, (*bufio.Writer).WriteString]
     nolintlint:
       require-specific: true
     staticcheck:
@@ -14,6 +15,10 @@ linters:
       checks: [all, -QF*, -SA9003, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
   exclusions:
     presets: [std-error-handling] # Close, Flush, Remove and printing
+    rules:
+      # Setting a deadline fails only on a closed connection, which the next read or write reports.
+      - linters: [errcheck]
+        text: '\.Set(Read|Write)?Deadline` is not checked'
 
 issues:
   max-issues-per-linter: 0

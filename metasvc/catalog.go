@@ -416,12 +416,13 @@ func (c *Catalog) checkpoints() {
 	defer soon.Stop()
 	seen := c.view.Load() // the state at the previous tick, which the group counts as applied by now
 	for {
-		v, open := seen, true
+		v := seen
 		select {
-		case v, open = <-c.due:
+		case due, open := <-c.due:
 			if !open {
 				return
 			}
+			v = due
 		case <-soon.C:
 			seen = c.view.Load()
 			if c.size.Load() > smallCatalog {

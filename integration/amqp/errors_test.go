@@ -349,7 +349,7 @@ func TestRefusals(t *testing.T) {
 			}
 			hard := tc.code >= 500 || tc.code == 320
 			if hard {
-				harness.Receive(t, connClosed)
+				_ = harness.Receive(t, connClosed)
 			} else if _, err := w.c.Channel(); err != nil {
 				t.Errorf("the connection did not live on: %v", err)
 			}

@@ -175,7 +175,7 @@ func TestRestart(t *testing.T) {
 		must(t, err)
 		if tenant == "drop" {
 			must(t, n.Topology.DropTenant(soon(t), tenant))
-			within(t, closed, "the end of the connection")
+			_ = within(t, closed, "the end of the connection")
 			within(t, c.goodbye, "DISCONNECT")
 		}
 	}

@@ -91,6 +91,7 @@ func (n *node) openMQTT(t testing.TB, id, user, password string) (c *mqtt5, reas
 	})
 	if ack == nil {
 		t.Fatalf("no CONNACK: %v", err)
+		return nil, 0
 	}
 	if err == nil {
 		t.Cleanup(func() { _ = c.Disconnect(&paho.Disconnect{}) })

@@ -138,7 +138,7 @@ func TestRefusedPublish311(t *testing.T) {
 	c := n.open311(t, "c", "u", func(err error) { lost <- err })
 	harness.WaitToken(t, c.Publish("a", 0, false, "m")) // dropped
 	c.Publish("a", 1, false, "m")
-	within(t, lost, "the end of the connection")
+	_ = within(t, lost, "the end of the connection")
 }
 
 // TestRevokeKafka revokes permissions between requests and then deletes the user.

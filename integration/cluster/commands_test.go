@@ -61,7 +61,7 @@ func TestClusterCommands(t *testing.T) {
 		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the leader of data group 1")
 		serves(n)
 	}
-	want(third, "cluster rebalance --wait", 0, "leaders by group: ")
+	want(third, "cluster rebalance --wait", 0, "leaders by data group: ")
 	second.Kill()
 	harness.Must(t, second.Run())
 	want(second, "cluster status --wait", 0, "leader")

@@ -155,7 +155,7 @@ func TestBrokenLinkLeavesNoGap(t *testing.T) {
 			publisher.Publish("t", 1, false, "later").Wait()
 		}
 	}()
-	harness.Receive(t, s.lost)
+	_ = harness.Receive(t, s.lost)
 	for len(s.messages) > 0 {
 		if got := <-s.messages; got != "t=1" {
 			t.Fatalf("got %s after a lost message, want a disconnect", got)

@@ -28,11 +28,11 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 
 	harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("nacked"), Headers: amqp.Table{"n": int32(1)}})
-	get(t, ch, "work").Nack(false, false)
+	_ = get(t, ch, "work").Nack(false, false)
 
 	harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("limit")})
 	for range 2 {
-		get(t, ch, "work").Reject(true)
+		_ = get(t, ch, "work").Reject(true)
 	}
 	harness.Wait(t, harness.Timeout, "two dead letters", func() bool { return ready(t, ch, "dead") == 2 })
 

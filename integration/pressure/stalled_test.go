@@ -63,9 +63,9 @@ func (s *stalledConsumers) once(ctx context.Context, ready func()) error {
 	if err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { conn.CloseDeadline(time.Now().Add(time.Second)) })
+	stop := context.AfterFunc(ctx, func() { _ = conn.CloseDeadline(time.Now().Add(time.Second)) })
 	defer stop()
-	defer conn.CloseDeadline(time.Now().Add(time.Second))
+	defer conn.CloseDeadline(time.Now().Add(time.Second)) //nolint:errcheck // the connection may be closed already
 	ch, err := conn.Channel()
 	if err != nil {
 		return err

@@ -54,7 +54,7 @@ func TestFailuresSlowDown(t *testing.T) {
 		for range 6 {
 			_, _ = try(t, th, "u", "192.0.2.1", false)
 		}
-		time.Sleep(6 * time.Minute) //nolint:staticcheck // of the bubble's clock
+		time.Sleep(6 * time.Minute) // of the bubble's clock
 		took, err = try(t, th, "u", "192.0.2.1", false)
 		wantTook(t, "minutes later", took, time.Second, err)
 	})

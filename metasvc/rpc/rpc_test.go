@@ -34,7 +34,7 @@ func newCluster(t *testing.T) *testCluster {
 	for _, node := range []string{"a", "b", "c"} {
 		c.routers[node] = NewRouter(node, c)
 		l, server := bufconn.Listen(1<<16), grpc.NewServer(grpc.UnknownServiceHandler(c.routers[node].Handle))
-		go server.Serve(l)
+		go func() { _ = server.Serve(l) }()
 		conn, err := grpc.NewClient("passthrough:///"+node, grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return l.Dial() }))
 		if err != nil {

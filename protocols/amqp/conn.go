@@ -99,7 +99,7 @@ func (c *conn) run() {
 			c.writeFailed.Store(true)
 			c.unpark()
 		} else if w, ok := c.nc.(interface{ CloseWrite() error }); ok {
-			w.CloseWrite() // send FIN, so that unread input does not reset the connection
+			_ = w.CloseWrite() // send FIN, so that unread input does not reset the connection
 		}
 	})
 	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
@@ -117,7 +117,7 @@ func (c *conn) run() {
 		// Closing a socket with unread input resets it, which can destroy the last frame
 		// before the client has read it.
 		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
-		io.Copy(io.Discard, io.LimitReader(c.nc, hardMaxMessage))
+		_, _ = io.Copy(io.Discard, io.LimitReader(c.nc, hardMaxMessage))
 	}
 	c.nc.Close()
 }

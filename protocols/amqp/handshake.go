@@ -343,6 +343,6 @@ func (c *conn) loginRefused(mechanism string, err error) error {
 	}
 	c.logRefused(err.Error())
 	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.FailureDelay))
-	io.Copy(io.Discard, io.LimitReader(c.nc, preAuthFrameMax))
+	_, _ = io.Copy(io.Discard, io.LimitReader(c.nc, preAuthFrameMax))
 	return errSilent
 }

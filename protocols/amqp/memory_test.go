@@ -172,7 +172,7 @@ func TestInTotal(t *testing.T) {
 	second.gone()
 	third := openChannel(t, dial(t, addr))
 	must(t, third.Confirm(false))
-	third.QueueDeclare("q", true, false, false, false, nil)
+	_, _ = third.QueueDeclare("q", true, false, false, false, nil)
 	first.nc.Close()
 	booked(func(used int64) bool { return used == 0 })
 	d, err := third.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{Body: make([]byte, 900_000)})

@@ -198,7 +198,7 @@ func (t *content) detach() {
 	if t.state == contentBody {
 		t.header = append(t.header[:0], t.rawHeader...)
 		t.rawHeader = t.header
-		wire.ParseHeader(t.header, &t.props) // validated on arrival
+		_, _, _ = wire.ParseHeader(t.header, &t.props) // validated on arrival
 	}
 }
 

@@ -196,7 +196,7 @@ func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 	w.idle.L = &w.mu
 	w.times.opened = w.opts.Now()
 	if err := w.recover(); err != nil {
-		w.closeFiles()
+		_ = w.closeFiles()
 		return nil, errors.Join(err, lock.Close())
 	}
 	return w, nil

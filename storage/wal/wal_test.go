@@ -53,7 +53,7 @@ func TestExactErrors(t *testing.T) {
 	w := openTest(t, vfstest.NewMem(), Options{})
 	defer w.Close()
 	g := w.Group(1)
-	if err := g.GetLog(1, &raft.Log{}); err != raft.ErrLogNotFound { //nolint:errorlint // exact
+	if err := g.GetLog(1, &raft.Log{}); err != raft.ErrLogNotFound { // the library compares with ==
 		t.Errorf("GetLog = %v, want raft.ErrLogNotFound", err)
 	}
 	if _, err := g.Get([]byte("k")); err == nil || err.Error() != "not found" {

@@ -113,7 +113,7 @@ func (c *amqpClient) frame() (kind byte, payload []byte, err error) {
 			return 0, nil, err
 		}
 		kind, size := head[0], int(binary.BigEndian.Uint32(head[3:]))
-		c.r.Discard(7)
+		_, _ = c.r.Discard(7)
 		if size+1 > 1<<24 {
 			return 0, nil, fmt.Errorf("frame of %d bytes", size)
 		}

@@ -202,7 +202,7 @@ func (a *app) clusterRebalance() *cobra.Command {
 		for _, g := range s.Groups {
 			leaders[g.Group], text = g.Leader, append(text, fmt.Sprintf("%d=%s", g.Group, cell(g.Leader)))
 		}
-		return a.report(start, map[string]any{"leaders": leaders}, "leaders by group: %s", strings.Join(text, " "))
+		return a.report(start, map[string]any{"leaders": leaders}, "leaders by data group: %s", strings.Join(text, " "))
 	})
 	cmd.Long = "Spread the leaders of the data groups over the nodes that are not drained. Leaders\n" +
 		"chosen with `trivium cluster move` may change."

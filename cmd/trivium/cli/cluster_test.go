@@ -101,8 +101,8 @@ func TestClusterChangesAreReported(t *testing.T) {
 		{"drain 2 --undo", "node 2 can become leader again", `"draining": false, "node": "2"`},
 		{"move 1 1", "node 1 is the leader of data group 1", `"data_group": 1, "leader": "1"`},
 		{"move 1 1 --wait", "node 1 is the leader of data group 1", `"data_group": 1, "leader": "1", "seconds": S`},
-		{"rebalance", "leaders by group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
-		{"rebalance --wait", "leaders by group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
+		{"rebalance", "leaders by data group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
+		{"rebalance --wait", "leaders by data group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
 	} {
 		args := append([]string{"cluster"}, strings.Fields(tt.args)...)
 		_, out, err := run(t, 200, twoNodes, "", args...)

@@ -173,7 +173,7 @@ func (f *fixture) remote() *datagroup.Client {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(f.t, err)
 	server := grpc.NewServer(grpc.UnknownServiceHandler(f.router.Handle))
-	go server.Serve(listener)
+	go func() { _ = server.Serve(listener) }()
 	conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(f.t, err)
 	c := datagroup.New(datagroup.Config{Router: rpc.NewRouter("follower", peer{conn})})

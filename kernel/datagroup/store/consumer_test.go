@@ -156,7 +156,7 @@ func TestSharedPrefetchSkipsEndedConsumers(t *testing.T) {
 		if err := g.DropTopic(soon(t), topicN(3), 9); err != nil {
 			t.Fatal(err)
 		}
-		gone[2].waitEnded(t)
+		_ = gone[2].waitEnded(t)
 		pool.Put(1)
 		last.exactly(t, 1)
 	})
