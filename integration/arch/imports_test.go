@@ -75,7 +75,7 @@ var storeUsers = []string{
 
 // storeLayers orders the packages in kernel/datagroup/store/internal. Each may import only earlier
 // ones, and none may import kernel/datagroup/store.
-var storeLayers = []string{"entry", "dedup", "kvstate", "repair", "snapshot", "fsm"}
+var storeLayers = []string{"storepb", "entry", "dedup", "kvstate", "repair", "snapshot", "fsm"}
 
 // publicKernelOnly lists directories that may import the packages in exact, but not
 // their subpackages.

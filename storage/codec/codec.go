@@ -1,4 +1,4 @@
-// Package codec is the binary encoding of replicated metadata: varints, length-prefixed
+// Package codec is the binary encoding of replicated state: varints, length-prefixed
 // strings and single bytes. Appending never fails. Reading checks every length against the
 // remaining input before allocating, and the first error is sticky.
 package codec
@@ -21,6 +21,11 @@ func AppendInt(b []byte, v int64) []byte { return binary.AppendVarint(b, v) }
 // AppendString appends the length of s and s.
 func AppendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+// AppendBytes appends the length of p and p.
+func AppendBytes(b, p []byte) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(p))), p...)
 }
 
 // AppendFlags appends up to eight booleans as one byte, the first lowest.
@@ -47,12 +52,13 @@ func (r *Reader) Err() error { return r.err }
 // Done returns the first error, or one if bytes are left over.
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.B) > 0 {
-		r.fail("bytes left over")
+		r.Fail("bytes left over")
 	}
 	return r.err
 }
 
-func (r *Reader) fail(what string) {
+// Fail records an error, unless there is one already. Later reads return zero values.
+func (r *Reader) Fail(what string) {
 	if r.err == nil {
 		r.err = fmt.Errorf("%w: %s", ErrCorrupt, what)
 	}
@@ -62,7 +68,7 @@ func (r *Reader) fail(what string) {
 // Byte reads one byte.
 func (r *Reader) Byte() byte {
 	if len(r.B) == 0 {
-		r.fail("unexpected end of data")
+		r.Fail("unexpected end of data")
 		return 0
 	}
 	v := r.B[0]
@@ -74,7 +80,7 @@ func (r *Reader) Byte() byte {
 func (r *Reader) Uint() uint64 {
 	v, n := binary.Uvarint(r.B)
 	if n <= 0 {
-		r.fail("bad varint")
+		r.Fail("bad varint")
 		return 0
 	}
 	r.B = r.B[n:]
@@ -85,7 +91,7 @@ func (r *Reader) Uint() uint64 {
 func (r *Reader) Int() int64 {
 	v, n := binary.Varint(r.B)
 	if n <= 0 {
-		r.fail("bad varint")
+		r.Fail("bad varint")
 		return 0
 	}
 	r.B = r.B[n:]
@@ -96,16 +102,41 @@ func (r *Reader) Int() int64 {
 func (r *Reader) Count() int {
 	n := r.Uint()
 	if n > uint64(len(r.B)) {
-		r.fail("count exceeds the remaining data")
+		r.Fail("count exceeds the remaining data")
 		return 0
 	}
 	return int(n)
 }
 
+// CountOf reads a number of items, each of at least size bytes.
+func (r *Reader) CountOf(size int) int { return r.UpTo(len(r.B) / size) }
+
+// UpTo reads a varint between 0 and limit.
+func (r *Reader) UpTo(limit int) int {
+	v := r.Uint()
+	if v > uint64(limit) {
+		r.Fail(fmt.Sprintf("%d exceeds %d", v, limit))
+		return 0
+	}
+	return int(v)
+}
+
+// Prefixed reads a length and that many bytes; they alias the input.
+func (r *Reader) Prefixed() []byte {
+	n := r.Uint()
+	if n > uint64(len(r.B)) {
+		r.Fail("unexpected end of data")
+		return nil
+	}
+	v := r.B[:n:n]
+	r.B = r.B[n:]
+	return v
+}
+
 // Bytes reads n bytes; they alias the input.
 func (r *Reader) Bytes(n int) []byte {
 	if n < 0 || n > len(r.B) {
-		r.fail("unexpected end of data")
+		r.Fail("unexpected end of data")
 		return nil
 	}
 	v := r.B[:n:n]
@@ -114,7 +145,7 @@ func (r *Reader) Bytes(n int) []byte {
 }
 
 // String reads a string.
-func (r *Reader) String() string { return string(r.Bytes(r.Count())) }
+func (r *Reader) String() string { return string(r.Prefixed()) }
 
 // Flags reads one byte of booleans into the given variables.
 func (r *Reader) Flags(to ...*bool) {

@@ -134,10 +134,7 @@ func (rep *Replica) createCommand(spec ShareGroupSpec, revision uint64) ([]byte,
 		spec.Start.Kind = 0
 	}
 	if spec.Start.Kind == 0 {
-		if spec.Limits == nil {
-			return fsm.CreateGroupCommand(spec, revision), nil
-		}
-		return fsm.CreateLimitedCommand(spec, revision), nil
+		return fsm.CreateGroupCommand(spec, revision), nil
 	}
 	offsets, err := rep.positions(t, spec.Start)
 	if err != nil {

@@ -17,7 +17,7 @@ type counter struct {
 	room chan struct{}
 	done atomic.Int64
 
-	member  *Consumer
+	handle  *Consumer
 	got     atomic.Int64
 	want    int64
 	reached chan struct{}
@@ -34,9 +34,9 @@ func (c *counter) Flush()      {}
 func (c *counter) Ended(error) {}
 func (c *counter) Deliver(batch []kernel.Delivery) {
 	for _, d := range batch {
-		c.member.Settle(kernel.Accept, d.Partition, d.Offset, d.Offset)
+		c.handle.Settle(kernel.Accept, d.Partition, d.Offset, d.Offset)
 	}
-	c.member.Credit(len(batch))
+	c.handle.Credit(len(batch))
 	if c.got.Add(int64(len(batch))) >= c.want {
 		kernel.Signal(c.reached)
 	}
@@ -46,8 +46,8 @@ func benchmark(b *testing.B, g *Replica, publishers, window int) {
 	parts, id := queue(b, g, 1, 1, kernel.RetainUsed)
 	set := g.Targets(parts...)
 	consumer := &counter{want: int64(b.N), reached: make(chan struct{}, 1)}
-	consumer.member = join(b, g, id, kernel.ConsumerOptions{}, consumer)
-	consumer.member.Credit(1000)
+	consumer.handle = join(b, g, id, kernel.ConsumerOptions{}, consumer)
+	consumer.handle.Credit(1000)
 	value := make([]byte, 100)
 	b.ReportAllocs()
 	b.ResetTimer()
@@ -77,7 +77,7 @@ func benchmark(b *testing.B, g *Replica, publishers, window int) {
 	wg.Wait()
 	<-consumer.reached
 	b.StopTimer()
-	consumer.member.Leave()
+	consumer.handle.Leave()
 	b.ReportMetric(float64(g.metrics.Entries.Load())/float64(b.N), "entries/op")
 }
 
@@ -105,8 +105,8 @@ func BenchmarkManyQueues(b *testing.B) {
 		must(b, err)
 		gid := group(b, g, ShareGroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
 		c := &counter{want: 1 << 62}
-		c.member = join(b, g, gid, kernel.ConsumerOptions{}, c)
-		c.member.Credit(100)
+		c.handle = join(b, g, gid, kernel.ConsumerOptions{}, c)
+		c.handle.Credit(100)
 		sets = append(sets, g.Targets(parts...))
 	}
 	r := kernel.Record{Key: []byte("bench"), Value: make([]byte, 100), Timestamp: 1}

@@ -18,7 +18,7 @@ import (
 type Checksum struct {
 	Index      uint64 // applied log index
 	Start, End int64  // offsets of the partition, 0 for the state
-	Records    uint64 // XXH64 of the batches from the one with Start to End, or of the tables and keyed state
+	Records    uint64 // XXH64 of the batches from the one with Start to End, or of the tables and KV state
 	Windows    uint64 // XXH64 of the durable windows of the share groups
 }
 
@@ -76,7 +76,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	return c, err
 }
 
-// StateChecksum returns the checksums of the tables with the keyed state, and of all
+// StateChecksum returns the checksums of the tables with the KV state, and of all
 // windows, as of one place in the log.
 func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
 	m := rep.fsm
@@ -101,8 +101,8 @@ func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
 		}
 	}
 	c.Windows = xxhash.Sum64(snapshot.AppendWindows(nil, parts))
-	keyed, err := receive(ctx, keys)
-	c.Records = xxhash.Sum64(binary.BigEndian.AppendUint64(tables, keyed))
+	kv, err := receive(ctx, keys)
+	c.Records = xxhash.Sum64(binary.BigEndian.AppendUint64(tables, kv))
 	return c, err
 }
 

@@ -25,7 +25,7 @@ type task struct {
 // fsm.Completer.
 type completer struct {
 	box         mailbox[task]
-	write       func([]kvstate.Write) error // keyed writes of entries, in their order
+	write       func([]kvstate.Write) error // KV writes of entries, in their order
 	onCompleted func([]*proposal)
 	failed      func(error)
 	commit      prometheus.Observer
@@ -40,9 +40,9 @@ type completer struct {
 	writes []kvstate.Write
 }
 
-// maxKeyedWrite is the batch size in bytes for KV writes of several entries. One commit
+// maxKVWrite is the batch size in bytes for KV writes of several entries. One commit
 // per entry would make replay too slow.
-const maxKeyedWrite = 256 << 10
+const maxKVWrite = 256 << 10
 
 func newCompleter(c clock, h prometheus.Observer) *completer {
 	return &completer{box: newMailbox[task](), clock: c, commit: h, marked: make(map[kernel.Completion]struct{})}
@@ -93,7 +93,7 @@ func (c *completer) step() bool {
 			i++
 			continue
 		}
-		n, err := c.writeKeyed(tasks[i:])
+		n, err := c.writeKV(tasks[i:])
 		for _, e := range tasks[i : i+n] {
 			if err != nil && len(e.proposal.Puts) > 0 {
 				e.proposal.Err = err
@@ -116,11 +116,11 @@ func (c *completer) step() bool {
 	return true
 }
 
-// writeKeyed applies the KV writes of the first proposals in the list and returns their
+// writeKV applies the KV writes of the first proposals in the list and returns their
 // number.
-func (c *completer) writeKeyed(list []task) (n int, err error) {
+func (c *completer) writeKV(list []task) (n int, err error) {
 	size := 0
-	for n < len(list) && list[n].call == nil && size < maxKeyedWrite {
+	for n < len(list) && list[n].call == nil && size < maxKVWrite {
 		f := list[n].proposal
 		n++
 		if len(f.Puts) == 0 {
@@ -143,7 +143,7 @@ func (c *completer) writeKeyed(list []task) (n int, err error) {
 	if !errors.Is(err, vfs.ErrNoSpace) { // else the group stops anyway
 		c.failed(err)
 	}
-	return n, kernel.Errorf(kernel.CodeUnknown, "", "", "keyed state: %v", err)
+	return n, kernel.Errorf(kernel.CodeUnknown, "", "", "KV state: %v", err)
 }
 
 func (c *completer) answer(f *proposal, now int64) {

@@ -50,7 +50,7 @@ type Consumer struct {
 	leaving sync.Once
 }
 
-// Tag returns the tag the member joined with.
+// Tag returns the tag the consumer joined with.
 func (m *Consumer) Tag() string { return m.tag }
 
 // Credit allows n more deliveries and never blocks. A negative n withdraws credit and
@@ -73,7 +73,7 @@ func (m *Consumer) Credit(n int) {
 	}
 }
 
-// Settle settles the records first..last of a partition that the member holds;
+// Settle settles the records first..last of a partition that the consumer holds;
 // any it does not hold are ignored. Never blocks.
 func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	if first > last {
@@ -179,7 +179,7 @@ func (m *Consumer) End(reason error) {
 // kernel.FlowController defers the records, none are taken and fn is not called.
 func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	done := make(chan error, 1)
-	a := &acquisition{member: m, max: max, fn: fn, done: done}
+	a := &acquisition{consumer: m, max: max, fn: fn, done: done}
 	if !m.shard.ask(func() { m.shard.acquire(a) }) {
 		return errStopped
 	}

@@ -50,7 +50,7 @@ func TestHistories(t *testing.T) {
 	t.Logf("coverage: %+v", all)
 	if n >= 500 && (all.inOpen == 0 || all.inLog == 0 || all.inFlush == 0 || all.full == 0 || all.restored < int(n)/10 ||
 		all.checkpoints < uint64(n) || all.delivered < 10*uint64(n) || all.settled < 5*uint64(n) || all.deadLettered < int(n) ||
-		all.once < int(n) || all.pinned < int(n)/10 || all.orphans < int(n)/50 ||
+		all.idempotent < int(n) || all.bound < int(n)/10 || all.orphans < int(n)/50 ||
 		all.repeats < int(n) || all.beside < int(n)) {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}

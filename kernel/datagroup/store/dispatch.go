@@ -235,16 +235,16 @@ func (s *shard) releaseBuffers(sh *shareGroup) {
 
 // acquisition is a pending Acquire call.
 type acquisition struct {
-	member *Consumer
-	max    int
-	fn     func([]kernel.Delivery, int64)
-	done   chan<- error
+	consumer *Consumer
+	max      int
+	fn       func([]kernel.Delivery, int64)
+	done     chan<- error
 }
 
 // acquire serves an Acquire. If deliveries wait for a reservation in the log it
 // is parked, and retried when that has been applied.
 func (s *shard) acquire(a *acquisition) {
-	m := a.member
+	m := a.consumer
 	sh := m.share
 	if err := s.checkConsumer(m); err != nil {
 		a.done <- err

@@ -28,27 +28,27 @@ type drivers struct {
 	stopped bool
 }
 
-func (d *drivers) start(g *Replica) {
+func (d *drivers) start(rep *Replica) {
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.settle = make(chan struct{}, 1)
 	d.started = true
-	g.prop.delay = func() { kernel.Signal(d.settle) }
-	g.kv.Pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
-	for _, s := range g.shards {
+	rep.prop.delay = func() { kernel.Signal(d.settle) }
+	rep.kv.Pause = func(err error, tries int) bool { return d.pause(rep, err, tries) }
+	for _, s := range rep.shards {
 		d.wg.Go(func() { d.shard(s) })
 	}
-	d.run(g.deadLetters.box.wake, g.deadLetters.step)
-	d.run(g.out.box.wake, g.out.step)
-	d.wg.Go(func() { d.time(g) })
-	if g.snapshots != nil {
-		g.snapshots.Pause, g.fetcher.Pause = d.sleep, d.sleep
-		d.wg.Go(func() { d.pull(g.fetcher) })
-		d.wg.Go(func() { g.snapshots.Run(d.ctx, g.prop.unblocked.Broadcast) }) // delayed publishers check again after each step
-		d.wg.Go(func() { d.compact(g.compactor) })
-		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
+	d.run(rep.deadLetters.box.wake, rep.deadLetters.step)
+	d.run(rep.out.box.wake, rep.out.step)
+	d.wg.Go(func() { d.time(rep) })
+	if rep.snapshots != nil {
+		rep.snapshots.Pause, rep.fetcher.Pause = d.sleep, d.sleep
+		d.wg.Go(func() { d.pull(rep.fetcher) })
+		d.wg.Go(func() { rep.snapshots.Run(d.ctx, rep.prop.unblocked.Broadcast) }) // delayed publishers check again after each step
+		d.wg.Go(func() { d.compact(rep.compactor) })
+		d.wg.Go(func() { newScrubber(rep, d.sleep).run(rep.limits.ScrubEvery) })
 	}
-	if g.spiller != nil {
-		d.wg.Go(func() { g.spiller.run(d.ctx) })
+	if rep.spiller != nil {
+		d.wg.Go(func() { rep.spiller.run(d.ctx) })
 	}
 }
 
@@ -94,7 +94,7 @@ func (d *drivers) shard(s *shard) {
 }
 
 // time drives the settlement delay and the one-second tick.
-func (d *drivers) time(g *Replica) {
+func (d *drivers) time(rep *Replica) {
 	tick := beat.NewTicker(tickEvery)
 	defer tick.Stop()
 	delay := time.NewTimer(time.Hour)
@@ -110,9 +110,9 @@ func (d *drivers) time(g *Replica) {
 			}
 		case <-delay.C:
 			armed = false
-			g.prop.settleTimeout()
+			rep.prop.settleTimeout()
 		case <-tick.C:
-			g.tick()
+			rep.tick()
 		case <-d.ctx.Done():
 			return
 		}
@@ -164,16 +164,16 @@ func (d *drivers) pull(p *repair.Fetcher) {
 
 // Retry and logging intervals for KV writes on a full disk.
 const (
-	keyedRetry    = 200 * time.Millisecond
-	keyedComplain = int(30 * time.Second / keyedRetry)
+	kvRetry    = 200 * time.Millisecond
+	kvLogEvery = int(30 * time.Second / kvRetry)
 )
 
 // pause waits a moment; it returns false when the group stops.
-func (d *drivers) pause(g *Replica, err error, tries int) bool {
-	if tries%keyedComplain == 0 {
-		g.cfg.Logger.Error().Err(err).Uint32("data_group", g.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
+func (d *drivers) pause(rep *Replica, err error, tries int) bool {
+	if tries%kvLogEvery == 0 {
+		rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
 	}
-	return d.sleep(keyedRetry)
+	return d.sleep(kvRetry)
 }
 
 // sleep waits; it returns false when the group stops.
@@ -199,14 +199,14 @@ func (d *drivers) spawn(fn func()) {
 
 // stop ends the goroutines after the log has closed. In-flight proposals are answered,
 // consumers ended and mailboxes closed.
-func (d *drivers) stop(g *Replica) {
-	g.prop.abandon()
-	for _, s := range g.shards {
+func (d *drivers) stop(rep *Replica) {
+	rep.prop.abandon()
+	for _, s := range rep.shards {
 		s.ask(func() { s.stepDown(errStopped) })
 		s.box.close()
 	}
-	g.out.box.close()
-	g.deadLetters.box.close()
+	rep.out.box.close()
+	rep.deadLetters.box.close()
 	d.mu.Lock()
 	d.stopped = true
 	d.mu.Unlock()

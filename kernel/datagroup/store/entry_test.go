@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/codec"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -49,14 +50,14 @@ func TestEntryRoundTrip(t *testing.T) {
 		}
 		bodies = append(bodies, string(r.Body))
 	}
-	if r.Err != nil || len(bodies) != 4 || bodies[3] != "command" {
-		t.Fatalf("section bodies = %q, %v, want 4 with the command last", bodies, r.Err)
+	if r.Err() != nil || len(bodies) != 4 || bodies[3] != "command" {
+		t.Fatalf("section bodies = %q, %v, want 4 with the command last", bodies, r.Err())
 	}
 	for n := range len(data) {
 		must := r.Reset(data[:n])
 		for r.Next() {
 		}
-		if must == nil && r.Err == nil && n < entry.HeaderSize {
+		if must == nil && r.Err() == nil && n < entry.HeaderSize {
 			t.Fatalf("entry truncated to %d bytes was decoded, want an error", n)
 		}
 	}
@@ -73,8 +74,8 @@ func TestVersions(t *testing.T) {
 	if _, err := snapshot.Decode([]byte{snapshot.Version + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if err := r.Reset(append(entry.Header{}.Append(nil), 250)); err != nil || r.Next() || !errors.Is(r.Err, entry.ErrFormat) {
-		t.Fatalf("unknown section: Reset = %v, Err = %v, want nil and ErrFormat", err, r.Err)
+	if err := r.Reset(append(entry.Header{}.Append(nil), 250)); err != nil || r.Next() || !errors.Is(r.Err(), entry.ErrFormat) {
+		t.Fatalf("unknown section: Reset = %v, Err = %v, want nil and ErrFormat", err, r.Err())
 	}
 }
 
@@ -94,7 +95,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(entry.AppendCommandSection(h, fsm.SetOwnerCommand(1, true)))
 	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), fsm.FlushCommand()))
 	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
-	f.Add(entry.AppendBatchSection(entry.AppendOnceSection(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}), []PartitionID{1}, b.Bytes()))
+	f.Add(entry.AppendBatchSection(entry.AppendQoS2Section(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1}), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -110,20 +111,20 @@ func FuzzState(f *testing.F) {
 	s := newStepped(f)
 	s.topic(f, 2)
 	s.command(f, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1))
-	state := entry.AppendBytes([]byte{snapshot.Version}, s.fsm.Snapshot().AppendTo(nil))
+	state := codec.AppendBytes([]byte{snapshot.Version}, s.fsm.Snapshot().AppendTo(nil))
 	manifest := log.Manifest{Partitions: []log.PartitionMeta{{ID: 1}, {ID: 2}}}
-	state = entry.AppendBytes(state, manifest.Append(nil))
+	state = codec.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
 	f.Add(append(state, 1, 1, 1, 7, 1, 0, 0, 0, 0, 0, 0))
 	s.fsm.DedupIDs().Seen(1, kernel.NewDedupID([]byte("a")), 1)
-	noted := entry.AppendBytes(nil, s.fsm.Snapshot().AppendTo(nil))
-	f.Add(append(entry.AppendBytes(noted, manifest.Append(nil)), 0))
+	noted := codec.AppendBytes(nil, s.fsm.Snapshot().AppendTo(nil))
+	f.Add(append(codec.AppendBytes(noted, manifest.Append(nil)), 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		sv, err := snapshot.Decode(data)
 		if err != nil {
 			return
 		}
-		g := newGroup(Config{Shards: 1, Boot: 1})
+		g := newReplica(Config{Shards: 1, Boot: 1})
 		g.fsm.SetLog(newVolatileLog())
 		for _, p := range sv.Manifest.Partitions {
 			if _, err := g.fsm.Log().Create(p.ID, p.Start); err != nil {

@@ -49,7 +49,7 @@ func (s *shard) startFetch(m *Consumer, f *kernel.Fetch) {
 	sh.group.SetLock(m.id, int64(f.Lock))
 	sh.group.BeginFetch(m.id)
 	if !p.partial {
-		sh.group.Grant(m.id, p.left) //nolint:errcheck // it is a member
+		sh.group.Grant(m.id, p.left) //nolint:errcheck // it is a consumer
 	}
 	// Deliver now, because the StopFetch of a fetch without a wait is the next event.
 	if !sh.stalled && s.hasLease() {

@@ -8,7 +8,7 @@ import (
 )
 
 // simLimited is the index in simTopics of the topic whose group has limits. Its dead
-// letters go to a separate partition, history.tomb.
+// letters go to a separate partition, history.deadLetterPart.
 const simLimited = 3
 
 func simLimits() *kernel.Limits {
@@ -25,7 +25,7 @@ func simLimits() *kernel.Limits {
 func (h *history) digTomb() bool {
 	res, ok := h.do(fsm.CreatePartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if ok {
-		h.tomb = PartitionID(res.IDs[0])
+		h.deadLetterPart = PartitionID(res.IDs[0])
 	}
 	return ok
 }
@@ -46,7 +46,7 @@ func (h *history) onDeadLetters(b *DeadLetterBatch) {
 			continue
 		}
 		r := b.Letters[i].Record.Record()
-		if err := h.g.Append(h.g.Targets(h.tomb), &r, &deadLetterPublish{h, b, i}, 0); err != nil {
+		if err := h.g.Append(h.g.Targets(h.deadLetterPart), &r, &deadLetterPublish{h, b, i}, 0); err != nil {
 			b.Done(i, true)
 		}
 	}
@@ -71,7 +71,7 @@ func (d *deadLetterPublish) Flush() {}
 // checkTomb checks that every confirmed dead letter is stored. checkWindow detects
 // records archived without one, so together they show that no record is lost.
 func (h *history) checkTomb() {
-	p := h.g.partition(h.tomb)
+	p := h.g.partition(h.deadLetterPart)
 	if p == nil {
 		return
 	}

@@ -10,9 +10,9 @@ import (
 // simNumbers is the number of packet IDs per simulated session.
 const simNumbers = 6
 
-// pinsim simulates two QoS 2 sessions in a history. One publishes; the other consumes
+// qos2Sim simulates two QoS 2 sessions in a history. One publishes; the other consumes
 // from a share group that also has ordinary consumers.
-type pinsim struct {
+type qos2Sim struct {
 	h     *history
 	part  PartitionID
 	group ShareGroupID
@@ -25,7 +25,7 @@ type pinsim struct {
 
 	m            *Consumer
 	held         []int64 // delivered to m but not bound to a packet ID
-	qos2Requests [simNumbers]simPin
+	qos2Requests [simNumbers]simDelivery
 	order        uint64
 	mine         map[int64]bool // offsets ever bound to the session; never redelivered
 }
@@ -47,7 +47,7 @@ type simUse struct {
 	kept         uint64 // token of the last confirmed KV write
 }
 
-type simPin struct {
+type simDelivery struct {
 	state  simState
 	id     kernel.QoS2ID
 	offset int64
@@ -58,25 +58,25 @@ const (
 	simReader    = "/\x00c"
 )
 
-func newPinsim(h *history) *pinsim {
-	return &pinsim{h: h, stored: map[uint64]bool{}, absent: map[uint64]bool{}, mine: map[int64]bool{}}
+func newQoS2Sim(h *history) *qos2Sim {
+	return &qos2Sim{h: h, stored: map[uint64]bool{}, absent: map[uint64]bool{}, mine: map[int64]bool{}}
 }
 
 // prepare creates the topic and the group.
-func (p *pinsim) prepare() bool {
+func (p *qos2Sim) prepare() bool {
 	res, ok := p.h.do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if !ok {
 		return false
 	}
 	p.part = PartitionID(res.IDs[0])
-	res, ok = p.h.do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	res, ok = p.h.do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if ok {
 		p.group = ShareGroupID(res.IDs[0])
 	}
 	return ok
 }
 
-func (p *pinsim) act() {
+func (p *qos2Sim) act() {
 	n, rng := p.h.rng.Intn(simNumbers), p.h.rng
 	switch rng.Intn(11) {
 	case 0, 1, 2:
@@ -88,7 +88,7 @@ func (p *pinsim) act() {
 			p.m.Credit(1 + rng.Intn(4))
 		}
 	case 4, 5:
-		p.pin(n)
+		p.bind(n)
 	case 6:
 		p.take(n)
 	case 7:
@@ -111,7 +111,7 @@ func (p *pinsim) act() {
 }
 
 // publish starts or repeats a publish with packet ID n, or releases the ID.
-func (p *pinsim) publish(n int) {
+func (p *qos2Sim) publish(n int) {
 	u, g := &p.uses[n], p.h.g
 	switch {
 	case u.state == simFree:
@@ -130,22 +130,22 @@ func (p *pinsim) publish(n int) {
 		return
 	}
 	r, set := prioritized(u.token), g.Targets(p.part)
-	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n)}
+	key := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n)}
 	done := &simStored{p: p, n: n, count: u.count, token: u.token}
 	if n%2 == 0 { // errors are ignored because the publish is retried
-		g.AppendIdempotent(set, r, once, done, 0) //nolint:errcheck
+		g.AppendIdempotent(set, r, key, done, 0) //nolint:errcheck
 	} else {
-		done.keyed = true
-		g.AppendWithKV(set, r, []kernel.KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, once, done, 0) //nolint:errcheck
+		done.withKV = true
+		g.AppendWithKV(set, r, []kernel.KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, key, done, 0) //nolint:errcheck
 	}
 }
 
 // simStored and simRelease are completions.
 type simStored struct {
-	p            *pinsim
+	p            *qos2Sim
 	n            int
 	count, token uint64
-	keyed        bool
+	withKV       bool
 }
 
 func (d *simStored) Completed(_ uint64, res kernel.Result) {
@@ -154,19 +154,19 @@ func (d *simStored) Completed(_ uint64, res kernel.Result) {
 	}
 	d.p.stored[d.token] = true
 	u := &d.p.uses[d.n]
-	if d.keyed {
+	if d.withKV {
 		u.kept = max(u.kept, d.token)
 	}
 	if u.count == d.count && u.state == simBegun {
 		u.state = simIn
-		d.p.h.seen.once++
+		d.p.h.seen.idempotent++
 	}
 }
 
 func (d *simStored) Flush() {}
 
 type simRelease struct {
-	p     *pinsim
+	p     *qos2Sim
 	n     int
 	count uint64
 }
@@ -180,8 +180,8 @@ func (d *simRelease) Completed(_ uint64, res kernel.Result) {
 func (d *simRelease) Flush() {}
 
 // join attaches the consuming session.
-func (p *pinsim) join() {
-	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simPinner)(p))
+func (p *qos2Sim) join() {
+	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simQoS2Receiver)(p))
 	if err != nil {
 		p.h.failf("join: %v", err)
 		return
@@ -190,14 +190,14 @@ func (p *pinsim) join() {
 	m.Credit(3)
 }
 
-func (p *pinsim) leave() {
+func (p *qos2Sim) leave() {
 	if p.m != nil {
 		p.m.Leave()
 	}
 	p.m, p.held = nil, nil
 }
 
-func (p *pinsim) pin(n int) {
+func (p *qos2Sim) bind(n int) {
 	x := &p.qos2Requests[n]
 	switch {
 	case p.m == nil:
@@ -207,12 +207,12 @@ func (p *pinsim) pin(n int) {
 		return
 	}
 	p.order++
-	*x = simPin{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.held[0]}
+	*x = simDelivery{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.held[0]}
 	p.held = p.held[1:]
 	p.m.BindQoS2(x.id, 0, x.offset)
 }
 
-func (p *pinsim) take(n int) {
+func (p *qos2Sim) take(n int) {
 	x := &p.qos2Requests[n]
 	if x.state != simIn || p.m == nil {
 		return
@@ -226,8 +226,8 @@ func (p *pinsim) take(n int) {
 	p.m.AcceptQoS2(x.id, 0, x.offset)
 }
 
-// Forget ends the consuming session unless a bind or accept is in flight.
-func (p *pinsim) forget() {
+// forget ends the consuming session unless a bind or accept is in flight.
+func (p *qos2Sim) forget() {
 	for i := range p.qos2Requests {
 		if s := p.qos2Requests[i].state; s == simBegun || s == simTaking {
 			return
@@ -245,7 +245,7 @@ func (p *pinsim) forget() {
 }
 
 // other adds an ordinary consumer with credit n.
-func (p *pinsim) other(n int) {
+func (p *qos2Sim) other(n int) {
 	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{AutoSettle: true}, (*simOther)(p))
 	if err != nil {
 		p.h.failf("join: %v", err)
@@ -254,30 +254,30 @@ func (p *pinsim) other(n int) {
 	m.Credit(n)
 }
 
-type simPinner pinsim
+type simQoS2Receiver qos2Sim
 
-func (s *simPinner) Deliver(batch []kernel.Delivery) {
-	p := (*pinsim)(s)
+func (s *simQoS2Receiver) Deliver(batch []kernel.Delivery) {
+	p := (*qos2Sim)(s)
 	p.handed(batch)
 	for _, d := range batch {
 		p.held = append(p.held, d.Offset)
 	}
 }
 
-func (s *simPinner) Ended(error) {}
+func (s *simQoS2Receiver) Ended(error) {}
 
-func (s *simPinner) Bound(packetIDs []uint16, err error) {
-	p := (*pinsim)(s)
+func (s *simQoS2Receiver) Bound(packetIDs []uint16, err error) {
+	p := (*qos2Sim)(s)
 	for _, n := range packetIDs {
 		if x := &p.qos2Requests[n]; x.state == simBegun && err == nil {
 			x.state = simIn
 			p.mine[x.offset] = true
-			p.h.seen.pinned++
+			p.h.seen.bound++
 		}
 	}
 }
 
-func (s *simPinner) Received(packetIDs []uint16, err error) {
+func (s *simQoS2Receiver) Received(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
 		if x := &s.qos2Requests[n]; x.state == simTaking && err == nil {
 			x.state = simTaken
@@ -285,13 +285,13 @@ func (s *simPinner) Received(packetIDs []uint16, err error) {
 	}
 }
 
-type simOther pinsim
+type simOther qos2Sim
 
-func (s *simOther) Deliver(batch []kernel.Delivery) { (*pinsim)(s).handed(batch) }
+func (s *simOther) Deliver(batch []kernel.Delivery) { (*qos2Sim)(s).handed(batch) }
 func (s *simOther) Ended(error)                     {}
 
 // handed checks that no delivered record was ever bound to the QoS 2 session.
-func (p *pinsim) handed(batch []kernel.Delivery) {
+func (p *qos2Sim) handed(batch []kernel.Delivery) {
 	for _, d := range batch {
 		p.h.note(int(d.Offset))
 		if p.mine[d.Offset] {
@@ -301,20 +301,20 @@ func (p *pinsim) handed(batch []kernel.Delivery) {
 }
 
 // crash discards the volatile state.
-func (p *pinsim) crash() { p.m, p.held = nil, nil }
+func (p *qos2Sim) crash() { p.m, p.held = nil, nil }
 
 // check compares the idle node with the model.
-func (p *pinsim) check() {
+func (p *qos2Sim) check() {
 	part := p.h.g.partition(p.part)
 	if part == nil {
 		return
 	}
 	p.checkUses(p.h.g.fsm.PacketIDs(simPublisher))
-	p.checkPins(p.h.g.deliveriesOf(simReader))
+	p.checkDeliveries(p.h.g.deliveriesOf(simReader))
 	p.checkStored(part)
 }
 
-func (p *pinsim) checkUses(packetIDs map[uint16]uint64) {
+func (p *qos2Sim) checkUses(packetIDs map[uint16]uint64) {
 	for n := range p.uses {
 		u := &p.uses[n]
 		used := packetIDs[uint16(n)] != 0
@@ -337,7 +337,7 @@ func (p *pinsim) checkUses(packetIDs map[uint16]uint64) {
 	}
 }
 
-func (p *pinsim) checkPins(deliveries map[uint16]*kernel.QoS2Delivery) {
+func (p *qos2Sim) checkDeliveries(deliveries map[uint16]*kernel.QoS2Delivery) {
 	for n := range p.qos2Requests {
 		x := &p.qos2Requests[n]
 		is := deliveries[uint16(n)]
@@ -362,7 +362,7 @@ func (p *pinsim) checkPins(deliveries map[uint16]*kernel.QoS2Delivery) {
 	}
 }
 
-func (p *pinsim) checkStored(part *partition) {
+func (p *qos2Sim) checkStored(part *partition) {
 	there := make(map[uint64]bool)
 	c := part.Log.Cursor()
 	for {
@@ -397,26 +397,26 @@ func (p *pinsim) checkStored(part *partition) {
 }
 
 // settleDown lets an ordinary consumer drain the group.
-func (p *pinsim) settleDown() {
+func (p *qos2Sim) settleDown() {
 	p.leave()
 	p.other(1 << 20)
 }
 
 // nothingLeft checks that only records awaiting PUBREC are unsettled at the end.
-func (p *pinsim) nothingLeft() {
+func (p *qos2Sim) nothingLeft() {
 	if n := p.h.g.orphans(); n > 0 {
 		p.h.failf("%d abandoned QoS 2 deliveries remain, want 0", n)
 	}
-	pinned := make(map[int64]bool)
+	bound := make(map[int64]bool)
 	for i := range p.qos2Requests {
 		if x := &p.qos2Requests[i]; x.state == simIn {
-			pinned[x.offset] = true
+			bound[x.offset] = true
 		}
 	}
 	w := p.h.g.shareGroup(p.group).window(0)
 	for off := w.part.Log.Start(); off < w.part.Log.End(); off++ {
-		if w.Settled(off) == pinned[off] {
-			p.h.failf("record %d: bound = %v, settled = %v, want exactly one", off, pinned[off], w.Settled(off))
+		if w.Settled(off) == bound[off] {
+			p.h.failf("record %d: bound = %v, settled = %v, want exactly one", off, bound[off], w.Settled(off))
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// history is one deterministic, single-threaded run of a real Group on a simulated log
+// history is one deterministic, single-threaded run of a real Replica on a simulated log
 // and disk. The node loses power at random, also during disk operations, and restarts
 // from the crash image.
 type history struct {
@@ -44,15 +44,15 @@ type history struct {
 
 	model        model
 	churn        *churn
-	qos2Requests *pinsim
+	qos2Requests *qos2Sim
 	seen         seen
 	subs         []*subscriber
 	delay        bool // the settlement timer is pending
 
-	tomb, limited PartitionID
-	last          bool            // final phase: no more faults
-	deadLettered  map[uint64]bool // records whose dead letters were confirmed
-	err           error
+	deadLetterPart, limited PartitionID
+	last                    bool            // final phase: no more faults
+	deadLettered            map[uint64]bool // records whose dead letters were confirmed
+	err                     error
 }
 
 var errPower = errors.New("power lost")
@@ -76,7 +76,7 @@ func newHistory(seed int64, keys *kv.Store) *history {
 	}
 	h.model.init(h)
 	h.churn = newChurn(h)
-	h.qos2Requests = newPinsim(h)
+	h.qos2Requests = newQoS2Sim(h)
 	return h
 }
 
@@ -232,15 +232,15 @@ func (h *history) powerIn(n *int) func() {
 // seen holds coverage counters, which show whether the histories still reach the
 // intended cases.
 type seen struct {
-	inOpen, inLog, inFlush int // power losses by phase
-	restored               int // starts from a checkpoint
-	full                   int // flushes that hit a full disk
-	checkpoints            uint64
-	merges                 uint64
-	delivered, settled     uint64
-	deadLettered           int // dead letters confirmed
-	once, pinned, orphans  int
-	repeats, beside        int // publishes repeated after, and before, the first one completed
+	inOpen, inLog, inFlush     int // power losses by phase
+	restored                   int // starts from a checkpoint
+	full                       int // flushes that hit a full disk
+	checkpoints                uint64
+	merges                     uint64
+	delivered, settled         uint64
+	deadLettered               int // dead letters confirmed
+	idempotent, bound, orphans int
+	repeats, beside            int // publishes repeated after, and before, the first one completed
 }
 
 func (s *seen) add(o seen) {
@@ -254,8 +254,8 @@ func (s *seen) add(o seen) {
 	s.delivered += o.delivered
 	s.settled += o.settled
 	s.deadLettered += o.deadLettered
-	s.once += o.once
-	s.pinned += o.pinned
+	s.idempotent += o.idempotent
+	s.bound += o.bound
 	s.orphans += o.orphans
 	s.repeats += o.repeats
 	s.beside += o.beside
@@ -345,12 +345,11 @@ func (h *history) prepare() bool {
 				Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
 				Topic:   topicN(byte(i + 1)), Owner: k == 0, FromStart: true,
 			}
-			command := fsm.CreateGroupCommand(spec, 1)
 			if i == simLimited {
 				h.limited = h.model.parts[len(h.model.parts)-1]
 				spec.Limits = simLimits()
-				command = fsm.CreateLimitedCommand(spec, 1)
 			}
+			command := fsm.CreateGroupCommand(spec, 1)
 			res, ok := h.do(command)
 			if !ok {
 				return false

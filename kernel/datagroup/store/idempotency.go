@@ -14,11 +14,11 @@ import (
 // duplicate is dropped and completes without error; deduplication IDs are checked per
 // target. If a full target rejects an atomic publish, no target gets it and its packet
 // ID stays unused. A publish of a fenced session completes with CodeFenced.
-func (rep *Replica) AppendIdempotent(set *TargetSet, r *kernel.Record, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+func (rep *Replica) AppendIdempotent(set *TargetSet, r *kernel.Record, key kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if rep.volatile { // the original does not survive the process either
-		once = kernel.IdempotencyKey{ID: once.ID, Atomic: once.Session != "" || once.Atomic}
+		key = kernel.IdempotencyKey{ID: key.ID, Atomic: key.Session != "" || key.Atomic}
 	}
-	return rep.publish(&publication{set: set, r: r, key: once, done: done, token: token})
+	return rep.publish(&publication{set: set, r: r, key: key, done: done, token: token})
 }
 
 // SessionState is a session's QoS 2 state in one data group.

@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// once publishes one QoS 2 record and returns its outcome.
-func once(t testing.TB, g *Replica, set *TargetSet, key kernel.IdempotencyKey) error {
+// appendIdempotent publishes one QoS 2 record and returns its outcome.
+func appendIdempotent(t testing.TB, g *Replica, set *TargetSet, key kernel.IdempotencyKey) error {
 	t.Helper()
 	a := newAnswers()
 	must(t, g.AppendIdempotent(set, numbered(1), key, a, 1))
@@ -63,7 +63,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	}
 	const s = "/\x00client"
 	send := func(session string, packetID uint16, part uint8, epoch uint64, parts ...PartitionID) error {
-		return once(t, g, g.Targets(parts...), kernel.IdempotencyKey{Session: session, PacketID: packetID, Part: part, Epoch: epoch})
+		return appendIdempotent(t, g, g.Targets(parts...), kernel.IdempotencyKey{Session: session, PacketID: packetID, Part: part, Epoch: epoch})
 	}
 	fence := func(session string, epoch, since uint64, want string) {
 		t.Helper()
@@ -127,8 +127,8 @@ func TestDroppedPublishWritesNoKeys(t *testing.T) {
 	for i, set := range []*TargetSet{g.Targets(ids...), nil} {
 		key, a := []byte{byte(i)}, newAnswers()
 		for token, epoch := range []uint64{2, 2, 1} {
-			once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Epoch: epoch}
-			must(t, g.AppendWithKV(set, numbered(1), []kernel.KV{{Key: key, Value: []byte{byte(token)}}}, once, a, uint64(token)))
+			idempotency := kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Epoch: epoch}
+			must(t, g.AppendWithKV(set, numbered(1), []kernel.KV{{Key: key, Value: []byte{byte(token)}}}, idempotency, a, uint64(token)))
 		}
 		results := a.wait(t, 3)
 		must(t, errors.Join(results[0].Err, results[1].Err))

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/codec"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -41,8 +42,8 @@ func (m *idModel) publish(id kernel.DedupID, now int64) {
 // replica is an FSM to which the test applies entries directly.
 type replica struct{ *Replica }
 
-func newReplica() replica {
-	g := newGroup(Config{Shards: 1, Boot: 1})
+func newModelReplica() replica {
+	g := newReplica(Config{Shards: 1, Boot: 1})
 	g.fsm.SetLog(newVolatileLog())
 	g.fsm.DedupIDs().MaxPerPartition = modelIDs
 	return replica{g}
@@ -57,7 +58,7 @@ func (r replica) apply(index uint64, data []byte) {
 // restored returns a new replica restored from a snapshot of r.
 func (r replica) restored(t *testing.T) replica {
 	t.Helper()
-	other := newReplica()
+	other := newModelReplica()
 	var manifest log.Manifest
 	for id := PartitionID(1); r.partition(id) != nil; id++ {
 		end := r.partition(id).Log.End()
@@ -65,8 +66,8 @@ func (r replica) restored(t *testing.T) replica {
 		_, err := other.fsm.Log().Create(uint64(id), end)
 		must(t, err)
 	}
-	state := entry.AppendBytes(nil, r.fsm.Snapshot().AppendTo(nil))
-	sv, err := snapshot.Decode(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
+	state := codec.AppendBytes(nil, r.fsm.Snapshot().AppendTo(nil))
+	sv, err := snapshot.Decode(append(codec.AppendBytes(state, manifest.Append(nil)), 0))
 	must(t, err)
 	must(t, other.fsm.Load(sv))
 	return other
@@ -148,7 +149,7 @@ func TestDedupModel(t *testing.T) {
 		seeds = 20
 	}
 	for seed := range seeds {
-		h := &idHistory{rng: rand.New(rand.NewSource(seed)), a: newReplica(), b: newReplica(), clock: 1_700_000_000_000}
+		h := &idHistory{rng: rand.New(rand.NewSource(seed)), a: newModelReplica(), b: newModelReplica(), clock: 1_700_000_000_000}
 		for i := range 3 {
 			window := time.Duration(1+h.rng.Intn(4000)) * time.Millisecond
 			spec := PartitionSpec{Retention: kernel.Retention{Dedup: window}}

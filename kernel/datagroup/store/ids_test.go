@@ -271,9 +271,9 @@ func TestDedupWithPacketID(t *testing.T) {
 	a := newAnswers()
 	send := func(count uint64, id string, want int64) {
 		t.Helper()
-		once := named(id)
-		once.Session, once.PacketID = "s", uint16(count)
-		must(t, g.AppendIdempotent(g.Targets(parts...), numbered(1), once, a, uint64(len(a.results))))
+		idempotency := named(id)
+		idempotency.Session, idempotency.PacketID = "s", uint16(count)
+		must(t, g.AppendIdempotent(g.Targets(parts...), numbered(1), idempotency, a, uint64(len(a.results))))
 		a.wait(t, len(a.results))
 		barrier(t, g)
 		wantEnds(t, g, parts, want)

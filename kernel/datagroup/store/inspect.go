@@ -78,7 +78,7 @@ func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 	return in, in.verifySegments(fsys, segments, sv)
 }
 
-// readKeys reads the keyed state of a checkpoint.
+// readKeys reads the KV state of a checkpoint.
 func readKeys(fsys vfs.FS, dir string, sv *snapshot.State, rest *bufio.Reader) error {
 	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
 		return err
@@ -181,7 +181,7 @@ func partitionNames(sv *snapshot.State) (map[uint64]LostRange, error) {
 			return nil, err
 		}
 	}
-	m := newGroup(Config{Shards: 1}).fsm
+	m := newReplica(Config{Shards: 1}).fsm
 	m.SetLog(records)
 	if err := m.Load(sv); err != nil {
 		return nil, err

@@ -11,10 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// maxKey is the longest key of the keyed state.
+// maxKey is the longest key of the KV state.
 const maxKey = 16 << 10
 
-// Put writes keyed state: all entries or none, durable when it returns. The
+// Put writes KV state: all entries or none, durable when it returns. The
 // last writer wins. CodeUnavailable: also when the disk is full. CodeUnknown as for
 // every command; it may be repeated.
 func (rep *Replica) Put(ctx context.Context, entries []kernel.KV) error {
@@ -113,7 +113,7 @@ func (rep *Replica) FirstKey(prefix, from []byte) ([]byte, error) {
 //
 // Unless the key names a session, the writes are also made for a duplicate, and when a
 // full target rejects the record. Errors are those of Append and Put.
-func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel.KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
+func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel.KV, key kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
@@ -121,7 +121,7 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel
 	if err != nil {
 		return err
 	}
-	if set == nil && once.Session != "" { // a batch without targets carries the packet ID
+	if set == nil && key.Session != "" { // a batch without targets carries the packet ID
 		set, r = rep.Targets(), &kernel.Record{}
 	}
 	if set != nil {
@@ -133,10 +133,10 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel
 	if err := rep.kv.DB.CheckSpace(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
-	return rep.publish(&publication{set: set, r: r, key: once, command: fsm.PutCommand(puts), done: done, token: token})
+	return rep.publish(&publication{set: set, r: r, key: key, command: fsm.PutCommand(puts), done: done, token: token})
 }
 
-// putSize checks the keys of keyed writes and returns their bytes.
+// putSize checks the keys of KV writes and returns their bytes.
 func (rep *Replica) putSize(puts []kernel.KV) (size int, err error) {
 	for _, e := range puts {
 		if len(e.Key) == 0 || len(e.Key) > maxKey {

@@ -333,7 +333,7 @@ func (w *window) measured(end int64) *sizes {
 	return z
 }
 
-// Forget drops the first n.
+// forget drops the first n.
 func (z *sizes) forget(n int64) {
 	gone := z.sums[n-1]
 	sums := make([]int64, len(z.sums)-int(n))

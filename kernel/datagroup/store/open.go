@@ -77,10 +77,10 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	if err := keys.Sweep(snapshot.KVFiles(kept)); err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
-	g := newGroup(cfg)
-	g.kv, g.sole = keys, sole
-	store.Attach(g.attached)
-	for _, s := range g.shards {
+	rep := newReplica(cfg)
+	rep.kv, rep.sole = keys, sole
+	store.Attach(rep.attached)
+	for _, s := range rep.shards {
 		s.ahead = readAhead
 	}
 	// open opens the log as of the last manifest. The others are those of retained checkpoints.
@@ -93,7 +93,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
-	g.fsm.SetLog(records)
+	rep.fsm.SetLog(records)
 	for _, missing := range records.Missing() {
 		text := "a segment file is missing or corrupt; its records cannot be read"
 		if !sole && cfg.Raft.Source != nil {
@@ -104,27 +104,27 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	for _, id := range records.Repaired() {
 		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
-	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, g.fsm, &g.metrics.Repair, cfg.Logger)
-	g.fetcher.Peers = func() bool { return !g.alone() }
-	g.fetcher.IsLeader = func() bool { return g.leading.Load() != 0 }
-	g.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
-	g.snapshots = g.newSnapshotWriter(store, kept)
-	g.fsm.Attach(fsm.Storage{
-		Writer: g.snapshots, Keys: keys, Fetcher: g.fetcher, Logger: cfg.Logger,
+	rep.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, rep.fsm, &rep.metrics.Repair, cfg.Logger)
+	rep.fetcher.Peers = func() bool { return !rep.alone() }
+	rep.fetcher.IsLeader = func() bool { return rep.leading.Load() != 0 }
+	rep.compactor = &compactor{g: rep, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
+	rep.snapshots = rep.newSnapshotWriter(store, kept)
+	rep.fsm.Attach(fsm.Storage{
+		Writer: rep.snapshots, Keys: keys, Fetcher: rep.fetcher, Logger: cfg.Logger,
 		OpenLog: func(m *log.Manifest) (*log.Log, error) { return open(false, m) }, // the leader has the segments
 	}, meta.Index)
-	for _, s := range g.shards {
-		s.fetcher = g.fetcher
+	for _, s := range rep.shards {
+		s.fetcher = rep.fetcher
 	}
-	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.snapshots.Full() }
-	g.disk.leads = func() bool { return g.leading.Load() != 0 }
-	g.disk.open(cfg, cfg.Dir, g.limits.DiskFloor)
-	g.budget.open(&cfg, g.limits.RetentionBudget)
-	g.prop.room, g.prop.flushLags = g.checkDisk, g.flushLags
-	if err := g.fsm.Load(sv); err != nil {
+	rep.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || rep.snapshots.Full() }
+	rep.disk.leads = func() bool { return rep.leading.Load() != 0 }
+	rep.disk.open(cfg, cfg.Dir, rep.limits.DiskFloor)
+	rep.budget.open(&cfg, rep.limits.RetentionBudget)
+	rep.prop.room, rep.prop.flushLags = rep.checkDisk, rep.flushLags
+	if err := rep.fsm.Load(sv); err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, records.Close()))
 	}
-	return g, store, meta, nil
+	return rep, store, meta, nil
 }
 
 // checkLogContinues returns an error if the log does not continue from the checkpoint at

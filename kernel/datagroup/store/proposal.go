@@ -204,7 +204,7 @@ func (d *pendingEntry) encode(h entry.Header) []byte {
 	data := h.Append(make([]byte, 0, size))
 	for _, b := range d.batches {
 		if b.key.Session != "" {
-			data = entry.AppendOnceSection(data, &b.key)
+			data = entry.AppendQoS2Section(data, &b.key)
 		}
 		if b.key.ID != (kernel.DedupID{}) {
 			data = entry.AppendIDSection(data, b.key.ID)
@@ -272,7 +272,7 @@ func (rep *Replica) Targets(parts ...PartitionID) *TargetSet {
 }
 
 // single is Targets of one partition.
-func (t *setTable) single(g *Replica, id PartitionID) *TargetSet {
+func (t *setTable) single(rep *Replica, id PartitionID) *TargetSet {
 	t.mu.RLock()
 	s := t.one[id].Value()
 	t.mu.RUnlock()
@@ -284,7 +284,7 @@ func (t *setTable) single(g *Replica, id PartitionID) *TargetSet {
 	if s := t.one[id].Value(); s != nil {
 		return s
 	}
-	s = g.newSet([]PartitionID{id})
+	s = rep.newSet([]PartitionID{id})
 	if t.one == nil {
 		t.one = make(map[PartitionID]weak.Pointer[TargetSet])
 	}

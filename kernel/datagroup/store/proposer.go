@@ -60,12 +60,12 @@ type proposer struct {
 	bytes       atomic.Int64
 	unblocked   kernel.Notifier
 
-	tails   map[PartitionID]*tail
-	changes changes
-	batches []*batch // for reuse
-	kept    int      // bytes in them
-	drafts  []*pendingEntry
-	spare   []*proposal
+	tails        map[PartitionID]*tail
+	changes      changes
+	batches      []*batch // for reuse
+	kept         int      // bytes in them
+	spareEntries []*pendingEntry
+	spare        []*proposal
 }
 
 func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
@@ -226,7 +226,7 @@ func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID)
 	return ch, nil
 }
 
-// request adds a command to a draft. The caller holds mu.
+// request adds a command to a pending entry. The caller holds mu.
 func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicID) <-chan fsm.CommandResult {
 	ch := make(chan fsm.CommandResult, 1)
 	d.commands = append(d.commands, body)
@@ -237,7 +237,7 @@ func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicI
 	return ch
 }
 
-// due reports whether a draft is to be sent now.
+// due reports whether a pending entry is to be sent now.
 func (p *proposer) due() bool {
 	switch {
 	case p.running >= entriesMax || p.term == 0:
@@ -500,7 +500,7 @@ func (rep *Replica) appendLacking(p *publication) error {
 	return nil
 }
 
-// append adds a publish to the open draft. errQueueFull: a target is full, and
+// append adds a publish to the open entry. errQueueFull: a target is full, and
 // nothing has been added.
 func (p *proposer) append(pub *publication, most int) error {
 	size := len(pub.command)
@@ -554,14 +554,14 @@ func (p *proposer) append(pub *publication, most int) error {
 // can be dropped alone. The caller holds mu.
 func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
 	var b *batch
-	once, extra := !pub.key.IsZero(), 0
-	if !once {
+	idempotent, extra := !pub.key.IsZero(), 0
+	if !idempotent {
 		b = d.joinable(pub.set)
 	}
 	if b == nil {
 		b = p.openBatch(d, pub.set)
 	}
-	if once {
+	if idempotent {
 		b.set, b.key = nil, pub.key // nothing joins it
 		extra = keySectionSize(&b.key)
 	}
@@ -575,8 +575,8 @@ func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
 
 // How much a proposer keeps for reuse.
 const (
-	keepBatches = 4 << 20 // bytes
-	keepDrafts  = 8
+	keepBatches      = 4 << 20 // bytes
+	keepSpareEntries = 8
 )
 
 func (p *proposer) newBatch() *batch {
@@ -591,9 +591,9 @@ func (p *proposer) newBatch() *batch {
 
 func (p *proposer) newEntry() *pendingEntry {
 	var d *pendingEntry
-	if n := len(p.drafts); n > 0 {
-		d = p.drafts[n-1]
-		p.drafts = p.drafts[:n-1]
+	if n := len(p.spareEntries); n > 0 {
+		d = p.spareEntries[n-1]
+		p.spareEntries = p.spareEntries[:n-1]
 	} else {
 		d = new(pendingEntry)
 	}
@@ -607,7 +607,7 @@ func (p *proposer) newEntry() *pendingEntry {
 	return d
 }
 
-// recycle takes back a draft that has been encoded.
+// recycle takes back a pending entry that has been encoded.
 func (p *proposer) recycle(d *pendingEntry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -628,8 +628,8 @@ func (p *proposer) recycle(d *pendingEntry) {
 		settles = nil
 	}
 	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], settles: settles, trims: d.trims[:0]}
-	if len(p.drafts) < keepDrafts {
-		p.drafts = append(p.drafts, d)
+	if len(p.spareEntries) < keepSpareEntries {
+		p.spareEntries = append(p.spareEntries, d)
 	}
 }
 
@@ -640,7 +640,7 @@ func (p *proposer) completed(proposals []*proposal) {
 	for _, f := range proposals {
 		bytes += f.bytes
 		f.reset()
-		if len(p.spare) < keepDrafts {
+		if len(p.spare) < keepSpareEntries {
 			p.spare = append(p.spare, f)
 		}
 	}

@@ -50,7 +50,7 @@ type stepped struct {
 
 func newStepped(t testing.TB) *stepped {
 	s := &stepped{log: &fakeLog{term: 1}, now: time.UnixMilli(1_700_000_000_000)}
-	g := newGroup(Config{Shards: 1, Boot: 7, Now: func() time.Time { return s.now }})
+	g := newReplica(Config{Shards: 1, Boot: 7, Now: func() time.Time { return s.now }})
 	g.fsm.SetLog(newVolatileLog())
 	g.prop.log = s.log
 	g.prop.delay = func() { s.delayed++ }
@@ -371,16 +371,16 @@ func TestBatchesAreShared(t *testing.T) {
 	for r.Next() {
 		counts = append(counts, fmt.Sprint(record.Count(r.Body), r.Targets))
 	}
-	if got := fmt.Sprint(counts); got != "[10 [1 2] 1 [1] 1 [1 2] 1 [2]]" || r.Err != nil {
-		t.Fatalf("batch sizes and targets = %s, %v, want [10 [1 2] 1 [1] 1 [1 2] 1 [2]]", got, r.Err)
+	if got := fmt.Sprint(counts); got != "[10 [1 2] 1 [1] 1 [1 2] 1 [2]]" || r.Err() != nil {
+		t.Fatalf("batch sizes and targets = %s, %v, want [10 [1 2] 1 [1] 1 [1 2] 1 [2]]", got, r.Err())
 	}
 }
 
 // appends lists the methods that append a single record.
 var appends = []struct {
-	name string
-	once bool
-	with func(*Replica, *TargetSet, *kernel.Record, kernel.Completion, uint64) error
+	name       string
+	idempotent bool
+	with       func(*Replica, *TargetSet, *kernel.Record, kernel.Completion, uint64) error
 }{
 	{"plain", false, (*Replica).Append},
 	{"once", true, func(g *Replica, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
@@ -417,7 +417,7 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 				err := way.with(g, set, numbered(i), a, i)
 				if err == nil {
 					err = a.wait(t, 1)[i].Err
-				} else if !way.once || !IsQueueFull(err) {
+				} else if !way.idempotent || !IsQueueFull(err) {
 					t.Fatalf("publish %d failed synchronously: %v", i, err)
 				}
 				if (err == nil) != (i < 2) || err != nil && !IsQueueFull(err) {
@@ -426,7 +426,7 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 			}
 			dead.wait(t, "2 maxlen")
 			want := int64(3)
-			if way.once {
+			if way.idempotent {
 				want = 2
 			}
 			readySoon(t, g, other, want)

@@ -30,23 +30,25 @@ func (m *Consumer) SetEpoch(epoch uint64) { m.epoch.Store(epoch) }
 // once kernel.QoS2Receiver.Bound is called. The consumer must have joined with a
 // Session. None of the QoS 2 methods blocks.
 func (m *Consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.pinAct(qos2Request{op: fsm.OpBind, id: id, partition: partition, offset: offset})
+	m.qos2Action(qos2Request{op: fsm.OpBind, id: id, partition: partition, offset: offset})
 }
 
 // AcceptQoS2 acks a bound record; Received is called when that is durable.
 func (m *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.pinAct(qos2Request{op: fsm.OpAccept, id: id, partition: partition, offset: offset})
+	m.qos2Action(qos2Request{op: fsm.OpAccept, id: id, partition: partition, offset: offset})
 }
 
 // RejectQoS2 rejects a bound record and frees its packet ID.
 func (m *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.pinAct(qos2Request{op: fsm.OpAccept, reject: true, id: id, partition: partition, offset: offset})
+	m.qos2Action(qos2Request{op: fsm.OpAccept, reject: true, id: id, partition: partition, offset: offset})
 }
 
 // CompleteQoS2 frees the packet ID of an accepted record.
-func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) { m.pinAct(qos2Request{op: fsm.OpComplete, id: id}) }
+func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) {
+	m.qos2Action(qos2Request{op: fsm.OpComplete, id: id})
+}
 
-func (m *Consumer) pinAct(a qos2Request) {
+func (m *Consumer) qos2Action(a qos2Request) {
 	m.mu.Lock()
 	m.qos2Requests = append(m.qos2Requests, a)
 	enlist := !m.queued
@@ -95,9 +97,9 @@ func (m *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool) {
 
 // qos2Wait is a consumer's pending notification of a commit.
 type qos2Wait struct {
-	member        *Consumer
-	pinned, taken []uint16
-	offsets       []kernel.RecordID // the bound records
+	consumer     *Consumer
+	bound, taken []uint16
+	offsets      []kernel.RecordID // the bound records
 }
 
 // handleQoS2 processes a consumer's QoS 2 requests.
@@ -111,7 +113,7 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 		s.handleQoS2Deleted(m, acts)
 		return
 	}
-	sh, wait := m.share, qos2Wait{member: m}
+	sh, wait := m.share, qos2Wait{consumer: m}
 	changes, n := s.changes[:0], 0
 	for i := range acts {
 		a := &acts[i]
@@ -123,7 +125,7 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 				continue
 			}
 			changes = fsm.AppendBind(changes, a.id, m.epoch.Load(), sh.ID, w.part.ID, a.offset)
-			wait.pinned = append(wait.pinned, a.id.PacketID)
+			wait.bound = append(wait.bound, a.id.PacketID)
 			wait.offsets = append(wait.offsets, kernel.RecordID{Partition: a.partition, Offset: a.offset})
 		case fsm.OpAccept:
 			changes = s.settleBound(m, a, changes, &wait, now)
@@ -138,7 +140,7 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 		return
 	}
 	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, m.session, n, changes)
-	if len(wait.pinned)+len(wait.taken) > 0 {
+	if len(wait.bound)+len(wait.taken) > 0 {
 		s.waits = append(s.waits, wait)
 	}
 }
@@ -273,15 +275,15 @@ func (f *qos2Proposal) Completed(_ uint64, res kernel.Result) {
 	failed := res.Err != nil
 	for i := range f.waits {
 		w := &f.waits[i]
-		if m := w.member; len(w.pinned) > 0 {
+		if m := w.consumer; len(w.bound) > 0 {
 			err := res.Err
 			if err == nil && f.shard.isFenced(m.session, m.epoch.Load()) {
 				err, failed = fsm.ErrFenced, true
 			}
-			m.notifyBound(w.pinned, err)
+			m.notifyBound(w.bound, err)
 		}
 		if len(w.taken) > 0 {
-			if to, ok := w.member.to.(kernel.QoS2Receiver); ok {
+			if to, ok := w.consumer.to.(kernel.QoS2Receiver); ok {
 				to.Received(w.taken, res.Err)
 			}
 		}
@@ -304,13 +306,13 @@ func (m *Consumer) notifyBound(packetIDs []uint16, err error) {
 func (s *shard) undoBinds(waits []qos2Wait) {
 	for i := range waits {
 		w := &waits[i]
-		sh := w.member.share
-		id, ok := sh.sessionHolders[w.member.session]
+		sh := w.consumer.share
+		id, ok := sh.sessionHolders[w.consumer.session]
 		if sh.gone || sh.group == nil || !ok {
 			continue
 		}
 		for _, p := range w.offsets {
-			if _, pinned := sh.bound[p]; !pinned {
+			if _, bound := sh.bound[p]; !bound {
 				sh.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // a stale ack is harmless
 					Consumer: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,
 				}, s.clock.mono())

@@ -14,22 +14,24 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// pinner is a sink that also records QoS 2 callbacks.
-type pinner struct {
+// qos2Receiver is a sink that also records QoS 2 callbacks.
+type qos2Receiver struct {
 	*sink
 	mu      sync.Mutex
-	pinned  []uint16
+	bound   []uint16
 	taken   []uint16
 	errs    []error
 	changed chan struct{}
 }
 
-func newPinner() *pinner { return &pinner{sink: newSink(), changed: make(chan struct{}, 1)} }
+func newQoS2Receiver() *qos2Receiver {
+	return &qos2Receiver{sink: newSink(), changed: make(chan struct{}, 1)}
+}
 
-func (p *pinner) Bound(packetIDs []uint16, err error)    { p.note(&p.pinned, packetIDs, err) }
-func (p *pinner) Received(packetIDs []uint16, err error) { p.note(&p.taken, packetIDs, err) }
+func (p *qos2Receiver) Bound(packetIDs []uint16, err error)    { p.note(&p.bound, packetIDs, err) }
+func (p *qos2Receiver) Received(packetIDs []uint16, err error) { p.note(&p.taken, packetIDs, err) }
 
-func (p *pinner) note(list *[]uint16, packetIDs []uint16, err error) {
+func (p *qos2Receiver) note(list *[]uint16, packetIDs []uint16, err error) {
 	p.mu.Lock()
 	*list = append(*list, packetIDs...)
 	if err != nil {
@@ -39,12 +41,12 @@ func (p *pinner) note(list *[]uint16, packetIDs []uint16, err error) {
 	kernel.Signal(p.changed)
 }
 
-func (p *pinner) waitPins(t testing.TB, pinned, taken int) {
+func (p *qos2Receiver) waitCallbacks(t testing.TB, bound, taken int) {
 	t.Helper()
 	ctx := soon(t)
 	for {
 		p.mu.Lock()
-		done := len(p.pinned) >= pinned && len(p.taken) >= taken
+		done := len(p.bound) >= bound && len(p.taken) >= taken
 		p.mu.Unlock()
 		if done {
 			return
@@ -52,7 +54,7 @@ func (p *pinner) waitPins(t testing.TB, pinned, taken int) {
 		select {
 		case <-p.changed:
 		case <-ctx.Done():
-			t.Fatalf("timed out waiting for QoS 2 callbacks: bound %d, received %d", p.pinned, p.taken)
+			t.Fatalf("timed out waiting for QoS 2 callbacks: bound %d, received %d", p.bound, p.taken)
 		}
 	}
 }
@@ -83,7 +85,7 @@ func TestQoS2Deliveries(t *testing.T) {
 			defer func() { n.close(g) }()
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 			publish(t, g, g.Targets(parts...), 0, 10)
-			to := newPinner()
+			to := newQoS2Receiver()
 			m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			m.Credit(6)
 			to.sink.wait(t, 6)
@@ -91,14 +93,14 @@ func TestQoS2Deliveries(t *testing.T) {
 				m.BindQoS2(pid(100+i), 0, int64(i))
 			}
 			m.BindQoS2(pid(99), 0, 9) // not delivered to m
-			to.waitPins(t, 6, 0)
+			to.waitCallbacks(t, 6, 0)
 			if len(to.errs) != 1 {
 				t.Fatalf("bind errors = %v, want one", to.errs)
 			}
 			m.AcceptQoS2(pid(101), 0, 1)
 			m.AcceptQoS2(pid(102), 0, 2)
 			m.RejectQoS2(pid(103), 0, 3)
-			to.waitPins(t, 6, 2)
+			to.waitCallbacks(t, 6, 2)
 			m.CompleteQoS2(pid(102))
 			m.Leave()
 			barrier(t, g)
@@ -139,7 +141,7 @@ func TestQoS2Deliveries(t *testing.T) {
 			}
 
 			// The session resumes.
-			to = newPinner()
+			to = newQoS2Receiver()
 			m = join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			var value uint64
 			if !m.Read(kernel.RecordID{Offset: 4}, func(v *kernel.View) { value = numberOf(v) }) || value != 4 {
@@ -149,7 +151,7 @@ func TestQoS2Deliveries(t *testing.T) {
 				t.Fatal("Read past the end offset succeeded")
 			}
 			m.AcceptQoS2(pid(104), 0, 4)
-			to.waitPins(t, 0, 1)
+			to.waitCallbacks(t, 0, 1)
 			m.CompleteQoS2(pid(104))
 			m.CompleteQoS2(pid(101))
 			m.Leave()
@@ -183,17 +185,17 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 	defer func() { n.close(g) }()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 3)
-	to := newPinner()
+	to := newQoS2Receiver()
 	m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(3)
 	to.sink.wait(t, 3)
 	m.BindQoS2(pid(1), 0, 0)
 	m.BindQoS2(pid(2), 0, 1)
-	to.waitPins(t, 2, 0)
+	to.waitCallbacks(t, 2, 0)
 	must(t, g.DropTopic(soon(t), topicN(1), 2))
 	m.BindQoS2(pid(3), 0, 2)
 	m.AcceptQoS2(pid(1), 0, 0)
-	to.waitPins(t, 3, 1)
+	to.waitCallbacks(t, 3, 1)
 	m.CompleteQoS2(pid(1))
 	barrier(t, g)
 	name := kernel.SessionName("/", "c")
@@ -219,7 +221,7 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
-	to := newPinner()
+	to := newQoS2Receiver()
 	m := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
@@ -230,8 +232,8 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 	logged := len(s.log.entries)
 	m.BindQoS2(pid(3), 0, 0)
 	s.step()
-	if !slices.Equal(to.pinned, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
-		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0", to.pinned, to.errs, len(s.log.entries)-logged)
+	if !slices.Equal(to.bound, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
+		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0", to.bound, to.errs, len(s.log.entries)-logged)
 	}
 }
 
@@ -243,18 +245,18 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
-	to := newPinner()
+	to := newQoS2Receiver()
 	m := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
 	m.BindQoS2(pid(7), 0, 0)
 	s.step()
-	if len(to.pinned) > 0 {
+	if len(to.bound) > 0 {
 		t.Fatal("Bound was called before the commit")
 	}
 	s.commit(len(s.log.entries)-1, 1)
-	if !slices.Equal(to.pinned, []uint16{7}) {
-		t.Fatalf("bound packet IDs = %v, want [7]", to.pinned)
+	if !slices.Equal(to.bound, []uint16{7}) {
+		t.Fatalf("bound packet IDs = %v, want [7]", to.bound)
 	}
 	m.AcceptQoS2(pid(7), 0, 0)
 	s.step()
@@ -278,17 +280,17 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 func TestBindOfFencedConsumer(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	must(t, once(t, g, g.Targets(parts...), kernel.IdempotencyKey{}))
+	must(t, appendIdempotent(t, g, g.Targets(parts...), kernel.IdempotencyKey{}))
 	name := kernel.SessionName("/", "c")
 	_, err := g.FenceSession(soon(t), name, 2, 0)
 	must(t, err)
-	to := newPinner()
+	to := newQoS2Receiver()
 	m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.SetEpoch(1)
 	m.Credit(1)
 	to.wait(t, 1)
 	m.BindQoS2(pid(1), 0, 0)
-	to.waitPins(t, 1, 0)
+	to.waitCallbacks(t, 1, 0)
 	code(t, errors.Join(to.errs...), kernel.CodeFenced)
 	if got := g.QoS2Deliveries(name); len(got) > 0 {
 		t.Errorf("QoS2Deliveries = %v, want none", got)

@@ -49,8 +49,8 @@ type Replica struct {
 	closing func() error // ends the log under the group
 }
 
-// newGroup makes the parts and wires them, without a log and goroutines.
-func newGroup(cfg Config) *Replica {
+// newReplica makes the parts and wires them, without a log and goroutines.
+func newReplica(cfg Config) *Replica {
 	if cfg.Discards == nil {
 		cfg.Discards = kernel.NewDiscards(cfg.Logger)
 	}
@@ -60,44 +60,44 @@ func newGroup(cfg Config) *Replica {
 	if cfg.Boot == 0 {
 		cfg.Boot = randomBoot()
 	}
-	g := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
-	g.metrics.CommitTime = newCommitHistogram(cfg.ID)
-	g.out = newCompleter(g.clock, g.metrics.CommitTime)
-	g.prop = newProposer(cfg.Boot, g.limits.InFlightBytes, g.out, g.clock)
-	g.prop.shared = cfg.Budget
+	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
+	rep.metrics.CommitTime = newCommitHistogram(cfg.ID)
+	rep.out = newCompleter(rep.clock, rep.metrics.CommitTime)
+	rep.prop = newProposer(cfg.Boot, rep.limits.InFlightBytes, rep.out, rep.clock)
+	rep.prop.shared = cfg.Budget
 	for i := range cfg.Shards {
-		s := newShard(i, g.clock, g.prop, &g.metrics)
-		s.budget = &g.budget
+		s := newShard(i, rep.clock, rep.prop, &rep.metrics)
+		s.budget = &rep.budget
 		s.log = cfg.Logger
-		s.deadLetters = g.deadLetters
+		s.deadLetters = rep.deadLetters
 		s.discards = cfg.Discards
-		g.shards = append(g.shards, s)
+		rep.shards = append(rep.shards, s)
 	}
-	g.fsm = fsm.New(fsm.Config{
-		Dispatcher: newDispatcher(g.shards), Proposer: g.prop, Completer: g.out,
-		FlushBytes: g.limits.FlushBytes, Metrics: &g.metrics.machineMetrics, Discards: cfg.Discards, Fail: g.fail,
+	rep.fsm = fsm.New(fsm.Config{
+		Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
+		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail,
 	})
-	for _, s := range g.shards {
-		s.isFenced = g.fsm.IsFenced
+	for _, s := range rep.shards {
+		s.isFenced = rep.fsm.IsFenced
 	}
-	g.out.failed = g.fail
-	g.out.onCompleted = func(proposals []*proposal) {
-		g.changed(proposals)
-		g.prop.completed(proposals)
-		g.disk.wrote(g.metrics.Bytes.Load())
-		if g.spiller != nil && g.spiller.due() {
-			kernel.Signal(g.spiller.wake)
+	rep.out.failed = rep.fail
+	rep.out.onCompleted = func(proposals []*proposal) {
+		rep.changed(proposals)
+		rep.prop.completed(proposals)
+		rep.disk.wrote(rep.metrics.Bytes.Load())
+		if rep.spiller != nil && rep.spiller.due() {
+			kernel.Signal(rep.spiller.wake)
 		}
 	}
-	g.out.write = func(list []kvstate.Write) error {
-		if err := g.kv.Write(list); err != nil {
+	rep.out.write = func(list []kvstate.Write) error {
+		if err := rep.kv.Write(list); err != nil {
 			return err
 		}
-		return g.notifyKV(list)
+		return rep.notifyKV(list)
 	}
-	g.kv = &kvstate.State{}
-	g.ready.init(g.leading.Load)
-	return g
+	rep.kv = &kvstate.State{}
+	rep.ready.init(rep.leading.Load)
+	return rep
 }
 
 // onLead begins to serve: everything committed before term has been applied.
@@ -217,7 +217,7 @@ func (rep *Replica) commitSettled(ctx context.Context) {
 func (rep *Replica) Ready() error { return rep.ready.err() }
 
 // WaitReady waits until the group leads and serves: the whole log has been
-// applied, to the groups and to the keyed state.
+// applied, to the groups and to the KV state.
 func (rep *Replica) WaitReady(ctx context.Context) error { return rep.ready.wait(ctx) }
 
 // Metrics returns the group's counters.

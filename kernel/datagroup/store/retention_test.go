@@ -40,7 +40,7 @@ func applyAt(g *Replica, ms int64, command []byte) {
 func TestRetentionKeepsNewRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
 	for i := range 3000 {
-		g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
+		g := newReplica(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 		g.fsm.SetLog(log.NewVolatile())
 		applyAt(g, 1, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{Retention: kernel.Retention{Age: time.Hour}}}, 1))
 		applyAt(g, 1, nil)
@@ -61,7 +61,7 @@ func TestRetentionKeepsNewRecords(t *testing.T) {
 // age-based retention is enabled later.
 func TestRetentionAgeAppliesToExistingRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
-	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
+	g := newReplica(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 	g.fsm.SetLog(log.NewVolatile())
 	applyAt(g, wall-1000, fsm.CreatePartitionsCommand(topicN(1), []PartitionSpec{{}}, 1))
 	applyAt(g, wall-1000, nil)

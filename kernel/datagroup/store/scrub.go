@@ -33,17 +33,17 @@ type scrubber struct {
 	logger  zerolog.Logger
 }
 
-func newScrubber(g *Replica, sleep func(time.Duration) bool) *scrubber {
-	s := &scrubber{part: g.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
+func newScrubber(rep *Replica, sleep func(time.Duration) bool) *scrubber {
+	s := &scrubber{part: rep.partition, rate: rep.limits.ScrubRate, sleep: sleep, metrics: &rep.metrics, logger: rep.cfg.Logger}
 	s.log = func() *log.Log { // installing a checkpoint replaces the log
-		g.fsm.Lock()
-		defer g.fsm.Unlock()
-		return g.fsm.Log()
+		rep.fsm.Lock()
+		defer rep.fsm.Unlock()
+		return rep.fsm.Log()
 	}
-	s.repair = g.fetcher.RepairSegment
+	s.repair = rep.fetcher.RepairSegment
 	s.tell = func(p *partition, bad CorruptRange) {
-		if g.cfg.OnCorruption != nil {
-			g.cfg.OnCorruption(p.topic.ID, p.Index, bad)
+		if rep.cfg.OnCorruption != nil {
+			rep.cfg.OnCorruption(p.topic.ID, p.Index, bad)
 		}
 	}
 	return s

@@ -88,7 +88,7 @@ type shard struct {
 	batch      []kernel.Delivery
 	bytes      int              // of the records in batch
 	parts      []sharegroup.Run // see read
-	recalled   atomic.Bool      // a member has taken back credit
+	recalled   atomic.Bool      // a consumer has taken back credit
 }
 
 func newShard(index int, c clock, p *proposer, m *Metrics) *shard {
@@ -633,7 +633,7 @@ func (s *shard) stepDown(reason error) {
 	s.resume() // fails the waiting acquires
 }
 
-// join adds a member.
+// join adds a consumer.
 func (s *shard) join(sh *shareGroup, conn kernel.ConnectionID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	if sh.gone {
 		return nil, fsm.GroupNotFound(sh.ID)

@@ -21,27 +21,27 @@ import (
 // directory when it needs it, and Close removes it. Its parent must exist. If cfg.FS is
 // nil, all records stay in memory.
 func OpenVolatile(cfg Config) (*Replica, error) {
-	g := newGroup(cfg)
-	g.volatile = true
+	rep := newReplica(cfg)
+	rep.volatile = true
 	if cfg.FS == nil {
-		g.fsm.SetLog(log.NewVolatile())
-		g.prop.room = g.held
+		rep.fsm.SetLog(log.NewVolatile())
+		rep.prop.room = rep.held
 	} else {
-		g.spiller = newSpiller(g)
-		g.fsm.SetLog(g.spiller.log)
-		g.prop.room = g.spiller.admit
-		g.prop.flushLags = g.spiller.lags
-		g.disk.writeFailed = g.spiller.full.Load
-		g.disk.unused = func() bool { return !g.spiller.due() }
-		g.disk.open(cfg, path.Dir(cfg.Dir), g.limits.DiskFloor)
+		rep.spiller = newSpiller(rep)
+		rep.fsm.SetLog(rep.spiller.log)
+		rep.prop.room = rep.spiller.admit
+		rep.prop.flushLags = rep.spiller.lags
+		rep.disk.writeFailed = rep.spiller.full.Load
+		rep.disk.unused = func() bool { return !rep.spiller.due() }
+		rep.disk.open(cfg, path.Dir(cfg.Dir), rep.limits.DiskFloor)
 	}
-	l := newMemLog(g.fsm)
-	g.prop.log = l
-	g.closing = l.Close
-	g.drivers.start(g)
+	l := newMemLog(rep.fsm)
+	rep.prop.log = l
+	rep.closing = l.Close
+	rep.drivers.start(rep)
 	go l.run() // until Close
-	g.onLead(VolatileTerm)
-	return g, nil
+	rep.onLead(VolatileTerm)
+	return rep, nil
 }
 
 // spillRetry is the pause after a failed write.
@@ -64,9 +64,9 @@ type spiller struct {
 	excluded map[uint64]bool // corrupt segments, which cannot be merged
 }
 
-func newSpiller(g *Replica) *spiller {
+func newSpiller(rep *Replica) *spiller {
 	return &spiller{
-		g: g, log: log.NewScratch(g.cfg.FS, g.cfg.Dir, g.cfg.Cache),
+		g: rep, log: log.NewScratch(rep.cfg.FS, rep.cfg.Dir, rep.cfg.Cache),
 		wake: make(chan struct{}, 1), excluded: make(map[uint64]bool),
 	}
 }

@@ -138,7 +138,7 @@ func (t *truth) check() {
 			t.checkWindow(x, w)
 		}
 	}
-	there := t.read(g.partition(t.tomb))
+	there := t.read(g.partition(t.deadLetterPart))
 	for token := range t.tombed {
 		if !slices.Contains(there, token) {
 			t.w.failf("committed dead letter of record %d is missing", token)

@@ -116,7 +116,7 @@ func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
 		w.failf("group %d, partition %d: offset %d was delivered to two consumers", g.id, at.part, at.offset)
 	case g.settled[at] != 0 && g.epochs[at.part] == epoch: // epochs differ until the leader applies a rewind
 		w.failf("group %d, partition %d: offset %d was delivered in term %d after its settlement at index %d", g.id, at.part, at.offset, term, g.settled[at])
-	case g.pinned[at]:
+	case g.bound[at]:
 		w.failf("group %d, partition %d: offset %d was delivered while bound to a QoS 2 session", g.id, at.part, at.offset)
 	case slices.ContainsFunc(said, func(x wordlet) bool { return x.term == term && x.epoch == epoch && x.outcome != kernel.Release }):
 		w.failf("group %d, partition %d: offset %d was redelivered after it was settled", g.id, at.part, at.offset)

@@ -289,8 +289,8 @@ func (p *wsession) use(n int) {
 			p.leave()
 		}
 	})
-	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Epoch: p.epoch}
-	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), once, a, 0))
+	key := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Epoch: p.epoch}
+	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), key, a, 0))
 }
 
 func (p *wsession) done() bool {

@@ -9,28 +9,28 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
-// wpinner is a QoS 2 consumer session that binds, accepts and completes deliveries.
+// worldQoS2Reader is a QoS 2 consumer session that binds, accepts and completes deliveries.
 // After a reconnect it waits for a barrier and reloads its in-flight state.
-type wpinner struct {
+type worldQoS2Reader struct {
 	wconn
 	g            *wgroup
 	link         *wlink // nil while disconnected
 	wait         <-chan fsm.CommandResult
-	qos2Requests [4]wpin
+	qos2Requests [4]worldDelivery
 	order        uint64
 	took         map[place]bool // records it has accepted or rejected
 	final        bool           // state was reloaded after all faults were cleared
 }
 
-type wpin struct {
+type worldDelivery struct {
 	state simState
 	id    kernel.QoS2ID
 	at    place
 }
 
-// wlink is one connection of a wpinner.
+// wlink is one connection of a worldQoS2Reader.
 type wlink struct {
-	p      *wpinner
+	p      *worldQoS2Reader
 	m      *Consumer
 	sh     *shareGroup
 	held   []place
@@ -38,7 +38,7 @@ type wlink struct {
 	ended  bool
 }
 
-func (p *wpinner) leave() {
+func (p *worldQoS2Reader) leave() {
 	l, life := p.link, p.life
 	p.link = nil
 	p.wait = nil
@@ -54,7 +54,7 @@ func (p *wpinner) leave() {
 }
 
 // here connects if necessary and reports whether the session's state is loaded.
-func (p *wpinner) here() bool {
+func (p *worldQoS2Reader) here() bool {
 	if p.link != nil && (p.link.ended || !p.life.serves()) {
 		p.leave()
 	}
@@ -77,14 +77,14 @@ func (p *wpinner) here() bool {
 }
 
 // ask proposes the barrier that told polls.
-func (p *wpinner) ask() {
+func (p *worldQoS2Reader) ask() {
 	if p.wait == nil {
 		p.wait, _ = p.life.g.prop.command(fsm.BarrierCommand())
 		p.link.ended = p.link.ended || p.wait == nil
 	}
 }
 
-func (p *wpinner) told() bool {
+func (p *worldQoS2Reader) told() bool {
 	select {
 	case res := <-p.wait:
 		p.wait = nil
@@ -99,7 +99,7 @@ func (p *wpinner) told() bool {
 }
 
 // sync compares the node's QoS 2 deliveries with the session's.
-func (p *wpinner) sync() {
+func (p *worldQoS2Reader) sync() {
 	first := !p.link.synced
 	p.link.synced, p.final = true, p.w.last
 	deliveries := p.life.g.deliveriesOf(simReader)
@@ -121,12 +121,12 @@ func (p *wpinner) sync() {
 			x.state = simTaken
 		default:
 			x.state = simIn
-			p.g.pinned[x.at] = true
+			p.g.bound[x.at] = true
 		}
 	}
 }
 
-func (p *wpinner) act() {
+func (p *worldQoS2Reader) act() {
 	for range 4 { // each record takes several steps
 		if p.here() {
 			p.some()
@@ -134,17 +134,17 @@ func (p *wpinner) act() {
 	}
 }
 
-func (p *wpinner) some() {
+func (p *worldQoS2Reader) some() {
 	n := p.w.rng.Intn(len(p.qos2Requests))
 	switch k := p.w.rng.Intn(16); {
 	case k < 3:
 		p.link.m.Credit(1 + p.w.rng.Intn(3))
 	case k < 6:
-		p.pin(n)
+		p.bind(n)
 	case k < 9:
 		p.take(n, p.w.rng.Intn(4) == 0)
 	case k < 12:
-		p.unpin(n)
+		p.complete(n)
 	case k < 15 || p.w.rng.Intn(4) > 0:
 		p.look()
 	default:
@@ -153,27 +153,27 @@ func (p *wpinner) some() {
 }
 
 // look reloads the QoS 2 state unless a bind or accept is in flight.
-func (p *wpinner) look() {
-	if !slices.ContainsFunc(p.qos2Requests[:], func(x wpin) bool { return x.state == simBegun || x.state == simTaking }) {
+func (p *worldQoS2Reader) look() {
+	if !slices.ContainsFunc(p.qos2Requests[:], func(x worldDelivery) bool { return x.state == simBegun || x.state == simTaking }) {
 		p.ask()
 	}
 }
 
-func (p *wpinner) pin(n int) {
+func (p *worldQoS2Reader) bind(n int) {
 	if x := &p.qos2Requests[n]; x.state == simFree && len(p.link.held) > 0 && p.wait == nil {
 		p.order++
-		*x = wpin{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.link.held[0]}
+		*x = worldDelivery{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.link.held[0]}
 		p.link.held = p.link.held[1:]
 		p.link.m.BindQoS2(x.id, 0, x.at.offset)
 	}
 }
 
-func (p *wpinner) take(n int, refuse bool) {
+func (p *worldQoS2Reader) take(n int, refuse bool) {
 	x := &p.qos2Requests[n]
 	if x.state != simIn || p.wait != nil {
 		return
 	}
-	delete(p.g.pinned, x.at)
+	delete(p.g.bound, x.at)
 	p.took[x.at] = true
 	term := p.link.sh.topic.shard.term
 	if refuse {
@@ -187,7 +187,7 @@ func (p *wpinner) take(n int, refuse bool) {
 	p.link.m.AcceptQoS2(x.id, 0, x.at.offset)
 }
 
-func (p *wpinner) unpin(n int) {
+func (p *worldQoS2Reader) complete(n int) {
 	if x := &p.qos2Requests[n]; x.state == simTaken {
 		x.state = simEnding
 		p.link.m.CompleteQoS2(x.id)
@@ -195,15 +195,15 @@ func (p *wpinner) unpin(n int) {
 }
 
 // done advances all open deliveries and reports whether they are complete.
-func (p *wpinner) done() bool {
-	if p.final && !slices.ContainsFunc(p.qos2Requests[:], func(x wpin) bool { return x.state != simFree }) {
+func (p *worldQoS2Reader) done() bool {
+	if p.final && !slices.ContainsFunc(p.qos2Requests[:], func(x worldDelivery) bool { return x.state != simFree }) {
 		p.leave()
 		return true
 	}
 	if p.here() {
 		for n := range p.qos2Requests {
 			p.take(n, false)
-			p.unpin(n)
+			p.complete(n)
 		}
 		p.look()
 	}
@@ -231,8 +231,8 @@ func (l *wlink) Bound(packetIDs []uint16, err error) {
 		case l.p.link != l || x.state != simBegun:
 		case err == nil:
 			x.state = simIn
-			l.p.g.pinned[x.at] = true
-			l.p.w.seen.pinned++
+			l.p.g.bound[x.at] = true
+			l.p.w.seen.bound++
 		default:
 			delete(l.p.g.held, x.at)
 			l.ended = true // reconnect and reload the state

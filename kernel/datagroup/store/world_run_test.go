@@ -93,7 +93,7 @@ func (w *world) make(l *wlife) bool {
 	if len(ids) == 0 {
 		return false
 	}
-	t.tomb = PartitionID(ids[0])
+	t.deadLetterPart = PartitionID(ids[0])
 	for i, st := range simTopics {
 		specs := make([]PartitionSpec, st.parts)
 		for k := range specs {
@@ -105,11 +105,10 @@ func (w *world) make(l *wlife) bool {
 		for k := range st.groups {
 			spec := ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
 				Topic: topicN(byte(i + 1)), Owner: k == 0, FromStart: true}
-			command := fsm.CreateGroupCommand(spec, 1)
 			if i == simLimited {
 				spec.Limits = simLimits()
-				command = fsm.CreateLimitedCommand(spec, 1)
 			}
+			command := fsm.CreateGroupCommand(spec, 1)
 			ids := do(command)
 			if len(ids) == 0 {
 				return false
@@ -119,14 +118,14 @@ func (w *world) make(l *wlife) bool {
 		}
 	}
 	ids = do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
-	group := do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "pinned"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	group := do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if len(ids) == 0 || len(group) == 0 {
 		return false
 	}
 	t.addPart(PartitionID(ids[0]), topicN(91))
 	t.addGroup(ShareGroupID(group[0]), topicN(91), true, false)
 	t.byID[ShareGroupID(group[0])].qos2Requests = true
-	w.clients = append(w.clients, &wpinner{wconn: wconn{w: w}, took: map[place]bool{}, g: t.byID[ShareGroupID(group[0])]})
+	w.clients = append(w.clients, &worldQoS2Reader{wconn: wconn{w: w}, took: map[place]bool{}, g: t.byID[ShareGroupID(group[0])]})
 	return w.err == nil
 }
 
@@ -301,8 +300,8 @@ func (w *world) disturb(n *wnode) {
 	}
 }
 
-// wburying is the completion of a dead-letter publish.
-type wburying struct {
+// worldDeadLetterPublish is the completion of a dead-letter publish.
+type worldDeadLetterPublish struct {
 	n *wlife
 	b *DeadLetterBatch
 	i int
@@ -313,19 +312,19 @@ type wburying struct {
 func (n *wlife) publishDeadLetters(b *DeadLetterBatch) {
 	for i := range b.Letters {
 		r := b.Letters[i].Record.Record()
-		if !n.w.last && n.w.rng.Intn(10) == 0 || n.g.Append(n.g.Targets(n.w.truth.tomb), &r, &wburying{n, b, i}, 0) != nil {
+		if !n.w.last && n.w.rng.Intn(10) == 0 || n.g.Append(n.g.Targets(n.w.truth.deadLetterPart), &r, &worldDeadLetterPublish{n, b, i}, 0) != nil {
 			b.Done(i, true)
 		}
 	}
 }
 
-func (d *wburying) Completed(_ uint64, res kernel.Result) {
+func (d *worldDeadLetterPublish) Completed(_ uint64, res kernel.Result) {
 	if res.Err == nil {
 		d.n.w.seen.deadLettered++
 	}
 	d.b.Done(d.i, res.Err != nil)
 }
 
-func (d *wburying) Flush() {}
+func (d *worldDeadLetterPublish) Flush() {}
 
 var errUnsettled = errors.New("cluster did not converge")

@@ -55,9 +55,9 @@ type client interface {
 
 // wseen holds the coverage counters of cluster histories.
 type wseen struct {
-	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers   int
-	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, pinned, stored int
-	rebased, pulled, merges, checkpoints, pairs, turns, moves                                   int
+	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers  int
+	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, bound, stored int
+	rebased, pulled, merges, checkpoints, pairs, turns, moves                                  int
 }
 
 // wnode is a node with its disk; life is its process.

@@ -5,10 +5,12 @@ import (
 	"slices"
 
 	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -17,19 +19,19 @@ import (
 // truth is the model of a world: the committed entries and the results clients received.
 // Each event is checked against it immediately.
 type truth struct {
-	w       *world
-	events  int               // logical clock
-	entries map[uint64]uint64 // hashes of committed entries by index
-	tokens  map[uint64]bool   // committed records
-	tombed  map[uint64]bool   // records with a committed dead letter
-	sent    []*wsent          // by token
-	content map[place]uint64  // token at an offset
-	parts   []PartitionID
-	topics  map[PartitionID]kernel.TopicID
-	starts  map[PartitionID]int64 // committed start offsets
-	tomb    PartitionID
-	groups  []*wgroup
-	byID    map[ShareGroupID]*wgroup
+	w              *world
+	events         int               // logical clock
+	entries        map[uint64]uint64 // hashes of committed entries by index
+	tokens         map[uint64]bool   // committed records
+	tombed         map[uint64]bool   // records with a committed dead letter
+	sent           []*wsent          // by token
+	content        map[place]uint64  // token at an offset
+	parts          []PartitionID
+	topics         map[PartitionID]kernel.TopicID
+	starts         map[PartitionID]int64 // committed start offsets
+	deadLetterPart PartitionID
+	groups         []*wgroup
+	byID           map[ShareGroupID]*wgroup
 }
 
 // wsent is a message of a publisher.
@@ -64,7 +66,7 @@ type wgroup struct {
 	handed       map[place]uint64    // highest term in which the record was delivered
 	held         map[place]client    // its consumer in that term
 	heldIn       map[place]uint32    // rewind epoch of that delivery
-	pinned       map[place]bool      // bound to the QoS 2 session
+	bound        map[place]bool      // bound to the QoS 2 session
 	said         map[place][]wordlet // outcomes sent by consumers
 	settled      map[place]uint64    // index of the entry that settled it
 	purged       map[uint64]bool     // terms with a purge
@@ -94,7 +96,7 @@ func (t *truth) addPart(id PartitionID, topic kernel.TopicID) {
 }
 
 func (t *truth) addGroup(id ShareGroupID, topic kernel.TopicID, owner, dying bool) {
-	g := &wgroup{id: id, topic: topic, owner: owner, dying: dying, delivered: map[place]bool{}, handed: map[place]uint64{}, held: map[place]client{}, heldIn: map[place]uint32{}, epochs: map[PartitionID]uint32{}, pinned: map[place]bool{},
+	g := &wgroup{id: id, topic: topic, owner: owner, dying: dying, delivered: map[place]bool{}, handed: map[place]uint64{}, held: map[place]client{}, heldIn: map[place]uint32{}, epochs: map[PartitionID]uint32{}, bound: map[place]bool{},
 		said: map[place][]wordlet{}, settled: map[place]uint64{}, purged: map[uint64]bool{}}
 	t.groups, t.byID[id] = append(t.groups, g), g
 }
@@ -148,8 +150,8 @@ func (t *truth) committed(l *raft.Log) {
 			t.command(r.Body)
 		}
 	}
-	if r.Err != nil {
-		t.w.failf("entry %d: %v", l.Index, r.Err)
+	if r.Err() != nil {
+		t.w.failf("entry %d: %v", l.Index, r.Err())
 	}
 }
 
@@ -161,7 +163,7 @@ func (t *truth) batch(r *entry.Reader) {
 	}
 	for it.Next() {
 		token := numberOf(it.View())
-		if slices.Contains(r.Targets, t.tomb) {
+		if slices.Contains(r.Targets, t.deadLetterPart) {
 			t.tombed[token] = true
 			continue
 		}
@@ -222,9 +224,12 @@ func (t *truth) trim(part PartitionID, start int64) {
 
 // command tracks changes of the owner flag.
 func (t *truth) command(body []byte) {
-	if d := (&entry.Decoder{B: body}); d.Byte() == fsm.SetOwnerCommand(0, false)[0] {
-		id, owner := ShareGroupID(d.Uvarint()), d.Bool()
-		t.byID[id].owner = owner
+	if body[0] == fsm.SetOwnerCommand(0, false)[0] {
+		var c storepb.SetOwner
+		if err := proto.Unmarshal(body[1:], &c); err != nil {
+			t.w.failf("decode an owner change: %v", err)
+		}
+		t.byID[ShareGroupID(c.ShareGroup)].owner = c.Owner
 		t.w.seen.turns++
 	}
 }

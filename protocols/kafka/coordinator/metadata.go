@@ -1,12 +1,13 @@
 package coordinator
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // Group metadata is the last stable or empty generation with its assignments, persisted for
@@ -37,26 +38,25 @@ type groupMetadata struct {
 
 // appendMetadata appends the encoding of the current generation.
 func (g *group) appendMetadata(b []byte) []byte {
-	b = binary.AppendUvarint(append(b, metadataVersion), uint64(g.generation))
-	b = appendText(appendText(appendText(b, g.protocolType), g.protocol), g.leader)
-	b = binary.AppendUvarint(b, uint64(len(g.members)))
+	b = codec.AppendUint(append(b, metadataVersion), uint64(g.generation))
+	b = codec.AppendString(b, g.protocolType)
+	b = codec.AppendString(b, g.protocol)
+	b = codec.AppendString(b, g.leader)
+	b = codec.AppendUint(b, uint64(len(g.members)))
 	for _, m := range g.members {
 		for _, s := range []string{m.id, m.instance, m.clientID, m.clientHost} {
-			b = appendText(b, s)
+			b = codec.AppendString(b, s)
 		}
-		b = binary.AppendUvarint(b, uint64(m.session.Milliseconds()))
-		b = binary.AppendUvarint(b, uint64(m.rebalance.Milliseconds()))
-		b = binary.AppendUvarint(b, uint64(len(m.protocols)))
+		b = codec.AppendUint(b, uint64(m.session.Milliseconds()))
+		b = codec.AppendUint(b, uint64(m.rebalance.Milliseconds()))
+		b = codec.AppendUint(b, uint64(len(m.protocols)))
 		for i := range m.protocols {
-			b = appendText(appendText(b, m.protocols[i].Name), m.protocols[i].Metadata)
+			b = codec.AppendString(b, m.protocols[i].Name)
+			b = codec.AppendBytes(b, m.protocols[i].Metadata)
 		}
-		b = appendText(b, m.assignment)
+		b = codec.AppendBytes(b, m.assignment)
 	}
 	return b
-}
-
-func appendText[T string | []byte](b []byte, s T) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
 // errBadMetadata is wrapped by all decoding errors.
@@ -64,23 +64,23 @@ var errBadMetadata = errors.New("coordinator: malformed group metadata")
 
 // decodeMetadata decodes and validates group metadata. The result does not alias b.
 func decodeMetadata(b []byte) (*groupMetadata, error) {
-	r := reader{b: b}
-	if v := r.number(math.MaxUint8); v != metadataVersion {
+	r := &codec.Reader{B: b}
+	if v := r.UpTo(math.MaxUint8); v != metadataVersion {
 		return nil, fmt.Errorf("%w: unknown version %d", errBadMetadata, v)
 	}
-	m := &groupMetadata{generation: int32(r.number(maxRestored))}
-	m.protocolType = r.text(maxText)
-	m.protocol = r.text(maxText)
-	m.leader = r.text(maxText)
+	m := &groupMetadata{generation: int32(r.UpTo(maxRestored))}
+	m.protocolType = readText(r)
+	m.protocol = readText(r)
+	m.leader = readText(r)
 	const least = 8 // bytes of a member
-	for range r.number(uint64(len(r.b) / least)) {
-		m.members = append(m.members, r.member())
-		if r.bad {
+	for range r.CountOf(least) {
+		m.members = append(m.members, readMember(r))
+		if r.Err() != nil {
 			break
 		}
 	}
-	if r.bad || len(r.b) > 0 {
-		return nil, fmt.Errorf("%w: truncated or invalid with %d of %d bytes left", errBadMetadata, len(r.b), len(b))
+	if err := r.Done(); err != nil {
+		return nil, fmt.Errorf("%w: %w", errBadMetadata, err)
 	}
 	return m, m.check()
 }
@@ -119,49 +119,22 @@ func (m *groupMetadata) check() error {
 	return nil
 }
 
-// reader decodes numbers and strings. After the first error it returns zero values.
-type reader struct {
-	b   []byte
-	bad bool
-}
+// readText reads a string of at most maxText bytes.
+func readText(r *codec.Reader) string { return string(r.Bytes(r.UpTo(maxText))) }
 
-func (r *reader) number(most uint64) uint64 {
-	v, n := binary.Uvarint(r.b)
-	if r.bad || n <= 0 || v > most {
-		r.bad = true
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-// bytes returns a slice that aliases the input.
-func (r *reader) bytes(most int) []byte {
-	n := int(r.number(uint64(min(most, len(r.b)))))
-	if n > len(r.b) { // the length prefix consumed part of the input
-		r.bad = true
-		return nil
-	}
-	out := r.b[:n]
-	r.b = r.b[n:]
-	return out
-}
-
-func (r *reader) text(most int) string { return string(r.bytes(most)) }
-
-func (r *reader) member() *member {
-	m := &member{id: r.text(maxText), instance: r.text(maxText), clientID: r.text(maxText), clientHost: r.text(maxText), synced: true}
-	m.session = time.Duration(r.number(math.MaxInt32)) * time.Millisecond
-	m.rebalance = time.Duration(r.number(math.MaxInt32)) * time.Millisecond
+func readMember(r *codec.Reader) *member {
+	m := &member{id: readText(r), instance: readText(r), clientID: readText(r), clientHost: readText(r), synced: true}
+	m.session = time.Duration(r.UpTo(math.MaxInt32)) * time.Millisecond
+	m.rebalance = time.Duration(r.UpTo(math.MaxInt32)) * time.Millisecond
 	const least = 2 // bytes of a protocol
-	for range r.number(uint64(len(r.b) / least)) {
-		p := Protocol{Name: r.text(maxText), Metadata: slices.Clone(r.bytes(len(r.b)))}
-		if r.bad {
+	for range r.CountOf(least) {
+		p := Protocol{Name: readText(r), Metadata: slices.Clone(r.Prefixed())}
+		if r.Err() != nil {
 			break
 		}
 		m.protocols = append(m.protocols, p)
 	}
-	m.assignment = slices.Clone(r.bytes(len(r.b)))
+	m.assignment = slices.Clone(r.Prefixed())
 	return m
 }
 

@@ -169,7 +169,7 @@ func (x *IDTable) Sweep(now int64) {
 	}
 }
 
-// drop forgets the ids of a partition.
+// Drop forgets the ids of a partition.
 func (x *IDTable) Drop(p entry.PartitionID) {
 	if w := x.windows[p]; w != nil {
 		x.leave(w)
@@ -244,14 +244,14 @@ func (f *IDSnapshot) appendTo(b []byte) []byte {
 
 // Decode reads the encoding of AppendIDs. exists validates partition IDs.
 func (x *IDTable) Decode(d *entry.Decoder, exists func(entry.PartitionID) bool) {
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		p, count := entry.PartitionID(d.Uvarint()), d.Count(len(kernel.DedupID{})+1)
+	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
+		p, count := entry.PartitionID(d.Uint()), d.CountOf(len(kernel.DedupID{})+1)
 		if !exists(p) || x.windows[p] != nil || count == 0 {
 			d.Fail("deduplication IDs for an unknown partition")
 			return
 		}
 		w := x.open(p)
-		for last := int64(0); count > 0 && d.Err == nil; count-- {
+		for last := int64(0); count > 0 && d.Err() == nil; count-- {
 			id := d.DedupID()
 			last += d.Offset()
 			w.note(TimedID{id, last})

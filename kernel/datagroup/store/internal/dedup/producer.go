@@ -115,7 +115,7 @@ func (ps *Producers) remove(p *producer) {
 	delete(ps.byKey, p.producerKey)
 }
 
-// drop forgets the producers of partitions.
+// Drop forgets the producers of partitions.
 func (ps *Producers) Drop(gone map[entry.PartitionID]bool) {
 	for p := ps.ring.next; p != &ps.ring; {
 		next := p.next
@@ -144,11 +144,11 @@ func (ps *Producers) AppendTo(dst []byte) []byte {
 }
 
 func (ps *Producers) Decode(d *entry.Decoder) {
-	for n := d.Int(producersMax); n > 0 && d.Err == nil; n-- {
-		p := ps.add(producerKey{entry.PartitionID(d.Uvarint()), d.Varint()})
-		p.epoch = int16(d.Varint())
-		for k := d.Int(ProducerBatches); k > 0 && d.Err == nil; k-- {
-			p.batches = append(p.batches, sequence{int32(d.Varint()), int32(d.Varint()), d.Offset()})
+	for n := d.UpTo(producersMax); n > 0 && d.Err() == nil; n-- {
+		p := ps.add(producerKey{entry.PartitionID(d.Uint()), d.Int()})
+		p.epoch = int16(d.Int())
+		for k := d.UpTo(ProducerBatches); k > 0 && d.Err() == nil; k-- {
+			p.batches = append(p.batches, sequence{int32(d.Int()), int32(d.Int()), d.Offset()})
 		}
 		ps.touch(p)
 	}

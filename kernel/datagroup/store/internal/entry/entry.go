@@ -6,17 +6,18 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // An entry is one command of the log: docs/internals/formats/entry.md. It is a header
 // and any number of sections, each a kind byte and its content.
 const (
-	entryVersion = 1
+	entryVersion = 2
 	HeaderSize   = 1 + 8 + 8 + 8 + 8
 
 	SectionBatch      = 1 // a RecordBatch for one or more partitions
 	SectionSettlement = 2 // a settlement of one window
-	SectionCommand    = 3 // see command.go
+	SectionCommand    = 3 // see package fsm
 	SectionTrim       = 4 // a partition's start moves up
 	SectionQoS2       = 5 // the next batch is an inbound QoS 2 publish
 	SectionID         = 6 // the batch that follows has a deduplication id
@@ -50,15 +51,15 @@ func AppendBatchSection(dst []byte, targets []PartitionID, batch []byte) []byte 
 	for _, p := range targets {
 		dst = binary.AppendUvarint(dst, uint64(p))
 	}
-	return AppendBytes(dst, batch)
+	return codec.AppendBytes(dst, batch)
 }
 
-// batchSectionSize is an upper bound of what appendBatchSection adds.
+// BatchSectionSize is an upper bound of what AppendBatchSection adds.
 func BatchSectionSize(targets, batch int) int {
 	return 1 + 5 + targets*binary.MaxVarintLen64 + 5 + batch
 }
 
-// trimSectionSize is an upper bound of what appendTrimSection adds.
+// TrimSectionSize is an upper bound of what AppendTrimSection adds.
 const TrimSectionSize = 1 + 2*binary.MaxVarintLen64
 
 func AppendTrimSection(dst []byte, p PartitionID, start int64) []byte {
@@ -69,7 +70,7 @@ func AppendTrimSection(dst []byte, p PartitionID, start int64) []byte {
 
 func AppendCommandSection(dst, body []byte) []byte {
 	dst = append(dst, SectionCommand)
-	return AppendBytes(dst, body)
+	return codec.AppendBytes(dst, body)
 }
 
 // Section is one decoded part of an entry; only the fields of its kind are set. Body
@@ -80,12 +81,12 @@ type Section struct {
 	Group     ShareGroupID          // settlement
 	Partition PartitionID           // settlement, trim
 	Start     int64                 // trim
-	Once      kernel.IdempotencyKey // once, id
+	Key       kernel.IdempotencyKey // QoS 2, ID
 	Body      []byte                // batch, settlement, command
 	Off       int                   // position of body in the entry
 }
 
-// entryReader walks the sections of an entry.
+// Reader walks the sections of an entry.
 type Reader struct {
 	Header
 	Section
@@ -93,56 +94,57 @@ type Reader struct {
 	Decoder
 }
 
-// reset begins to read an entry. An entry of another version is refused.
+// Reset begins to read an entry. An entry of another version is refused.
 func (r *Reader) Reset(data []byte) error {
-	r.data, r.Decoder = data, Decoder{B: data}
-	if v := r.Decoder.Byte(); r.Err == nil && v != entryVersion {
+	r.data = data
+	r.Reader = codec.Reader{B: data}
+	if v := r.Byte(); r.Err() == nil && v != entryVersion {
 		return fmt.Errorf("%w: entry version %d, want %d", ErrFormat, v, entryVersion)
 	}
-	r.Time = int64(r.Decoder.Uint64())
-	r.Boot = r.Decoder.Uint64()
-	r.Counter = r.Decoder.Uint64()
-	r.Term = r.Decoder.Uint64()
-	return r.Err
+	r.Time = int64(r.Uint64())
+	r.Boot = r.Uint64()
+	r.Counter = r.Uint64()
+	r.Term = r.Uint64()
+	return r.Err()
 }
 
-// next reads the next section; it returns false after the last one, or at a
-// malformed one (then err is set).
+// Next reads the next section; it returns false after the last one, or at a
+// malformed one (then Err returns an error).
 func (r *Reader) Next() bool {
-	if len(r.B) == 0 || r.Err != nil {
+	if len(r.B) == 0 || r.Err() != nil {
 		return false
 	}
-	r.Section = Section{Kind: r.Decoder.Byte(), Targets: r.Targets[:0]}
+	r.Section = Section{Kind: r.Byte(), Targets: r.Targets[:0]}
 	switch r.Kind {
 	case SectionBatch:
-		for n := r.Count(1); n > 0; n-- {
-			r.Targets = append(r.Targets, PartitionID(r.Uvarint()))
+		for n := r.CountOf(1); n > 0; n-- {
+			r.Targets = append(r.Targets, PartitionID(r.Uint()))
 		}
 	case SectionSettlement:
-		r.Group, r.Partition = ShareGroupID(r.Uvarint()), PartitionID(r.Uvarint())
+		r.Group, r.Partition = ShareGroupID(r.Uint()), PartitionID(r.Uint())
 	case SectionCommand:
 	case SectionTrim:
-		r.Partition, r.Start = PartitionID(r.Uvarint()), r.Offset()
-		return r.Err == nil
+		r.Partition, r.Start = PartitionID(r.Uint()), r.Offset()
+		return r.Err() == nil
 	case SectionQoS2:
-		r.Section.Once = r.Decoder.once()
-		return r.Err == nil
+		r.Key = r.idempotencyKey()
+		return r.Err() == nil
 	case SectionID:
-		r.Section.Once.ID = r.Decoder.DedupID()
-		return r.Err == nil
+		r.Key.ID = r.DedupID()
+		return r.Err() == nil
 	default:
 		r.Fail(fmt.Sprintf("section kind %d", r.Kind))
 	}
-	r.Body = r.Decoder.Bytes()
+	r.Body = r.Prefixed()
 	r.Off = len(r.data) - len(r.B) - len(r.Body)
-	return r.Err == nil
+	return r.Err() == nil
 }
 
 func AppendSettlementSection(dst []byte, g ShareGroupID, p PartitionID, settlement []byte) []byte {
 	dst = append(dst, SectionSettlement)
 	dst = binary.AppendUvarint(dst, uint64(g))
 	dst = binary.AppendUvarint(dst, uint64(p))
-	return AppendBytes(dst, settlement)
+	return codec.AppendBytes(dst, settlement)
 }
 
 // AppendIDSection appends the deduplication ID of the next batch.
@@ -153,9 +155,9 @@ func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
 // IDSize is the size of an ID section in bytes.
 const IDSize = 1 + len(kernel.DedupID{})
 
-// AppendOnceSection appends the QoS 2 packet ID of the next batch.
-func AppendOnceSection(dst []byte, o *kernel.IdempotencyKey) []byte {
-	dst = AppendString(append(dst, SectionQoS2), o.Session)
+// AppendQoS2Section appends the QoS 2 packet ID of the next batch.
+func AppendQoS2Section(dst []byte, o *kernel.IdempotencyKey) []byte {
+	dst = codec.AppendString(append(dst, SectionQoS2), o.Session)
 	dst = binary.AppendUvarint(dst, uint64(o.PacketID))
 	return binary.AppendUvarint(append(dst, o.Part), o.Epoch)
 }

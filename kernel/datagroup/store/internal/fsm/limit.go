@@ -2,8 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
-	"encoding/binary"
 	"math"
 	"slices"
 	"sync"
@@ -12,66 +10,24 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // SetLimitsCommand sets a share group's limits, unless a later revision has.
-func SetLimitsCommand(id GroupID, l *kernel.Limits, revision uint64) []byte {
-	b := binary.AppendUvarint([]byte{cmdSetLimits}, uint64(id))
-	return appendLimits(binary.AppendUvarint(b, revision), l)
-}
-
-// CreateLimitedCommand is CreateGroupCommand with spec.Limits.
-func CreateLimitedCommand(spec ShareGroupSpec, revision uint64) []byte {
-	b := binary.AppendUvarint([]byte{cmdCreateLimited}, revision)
-	return appendLimits(appendGroupSpec(b, spec), spec.Limits)
-}
-
-func appendLimits(b []byte, l *kernel.Limits) []byte {
-	for _, v := range []int64{int64(l.MessageTTL), int64(l.Expires), l.MaxLength, l.MaxBytes, int64(l.DeliveryLimit)} {
-		b = binary.AppendVarint(b, max(v, kernel.Unlimited))
-	}
-	b = append(b, byte(l.Overflow))
-	b = entry.AppendBool(b, l.DeadLetter)
-	b = entry.AppendString(b, l.DeadLetterExchange)
-	b = entry.AppendBool(b, l.DeadLetterKey != nil)
-	if l.DeadLetterKey != nil {
-		b = entry.AppendString(b, *l.DeadLetterKey)
-	}
-	b = entry.AppendBool(entry.AppendBool(b, l.AtLeastOnce), l.CountReturns)
-	kind := kernel.Classic
-	if l.Quorum {
-		kind = kernel.Quorum
-	} else if l.Stream {
-		kind = kernel.Stream
-	}
-	b = entry.AppendBool(append(b, l.MaxPriority, byte(kind)), l.SingleActive)
-	return binary.AppendVarint(b, int64(l.ConsumerTimeout))
-}
-
-func decodeLimits(d *entry.Decoder) *kernel.Limits {
-	l := &kernel.Limits{
-		MessageTTL: time.Duration(d.Varint()), Expires: time.Duration(d.Varint()),
-		MaxLength: d.Varint(), MaxBytes: d.Varint(), DeliveryLimit: int(d.Varint()),
-		Overflow: kernel.Overflow(d.Byte()), DeadLetter: d.Bool(), DeadLetterExchange: d.String(),
-	}
-	if d.Bool() {
-		key := d.String()
-		l.DeadLetterKey = &key
-	}
-	l.AtLeastOnce, l.CountReturns = d.Bool(), d.Bool()
-	l.MaxPriority = d.Byte()
-	kind := kernel.QueueType(d.Byte())
-	l.Quorum, l.Stream = kind == kernel.Quorum, kind == kernel.Stream
-	l.SingleActive, l.ConsumerTimeout = d.Bool(), time.Duration(d.Varint())
-	return l
+func SetLimitsCommand(id ShareGroupID, l *kernel.Limits, revision uint64) []byte {
+	return encodeCommand(cmdSetLimits, &storepb.SetLimits{ShareGroup: uint64(id), Revision: revision, Limits: new(storepb.Limits).Set(l)})
 }
 
 // setLimits applies a cmdSetLimits.
 func (m *Machine) setLimits(d *entry.Decoder) (res CommandResult) {
-	id, revision := GroupID(d.Uvarint()), d.Uvarint()
-	l := decodeLimits(d)
-	if d.Err != nil {
+	var c storepb.SetLimits
+	decodeCommand(d, &c)
+	id := ShareGroupID(c.ShareGroup)
+	if c.Limits == nil {
+		d.Fail("missing limits")
+	}
+	if d.Err() != nil {
 		return res
 	}
 	g := m.groups[id]
@@ -79,10 +35,10 @@ func (m *Machine) setLimits(d *entry.Decoder) (res CommandResult) {
 		res.Err = GroupNotFound(id)
 		return res
 	}
-	if revision < g.limited {
+	if c.Revision < g.limited {
 		return res // overtaken by a later command
 	}
-	m.limit(g, l, revision)
+	m.limit(g, c.Limits.Kernel(), c.Revision)
 	return res
 }
 
@@ -149,64 +105,6 @@ const untimed = math.MaxInt64 / 2
 
 // hasTTL reports whether a group of the partition's topic has a message TTL.
 func (p *Partition) hasTTL() bool { return p.ttl.marks > 0 }
-
-// appendAllLimits encodes the limits of all groups that have any. appendTimes encodes
-// the partitions' time indexes and their priority and expiry marks.
-func appendAllLimits(b []byte, groups []*ShareGroup) []byte {
-	slices.SortFunc(groups, func(a, b *ShareGroup) int { return cmp.Compare(a.ID, b.ID) })
-	b = binary.AppendUvarint(b, uint64(len(groups)))
-	for _, g := range groups {
-		b = binary.AppendUvarint(b, uint64(g.ID))
-		b = appendLimits(binary.AppendUvarint(b, g.limited), g.spec.Limits)
-		b = g.ttlHistory.appendTo(b)
-	}
-	return b
-}
-
-func appendTimes(b []byte, parts []*Partition) []byte {
-	slices.SortFunc(parts, func(a, b *Partition) int { return cmp.Compare(a.ID, b.ID) })
-	b = binary.AppendUvarint(b, uint64(len(parts)))
-	for _, p := range parts {
-		b = binary.AppendUvarint(b, uint64(p.ID))
-		b = binary.AppendUvarint(b, uint64(p.Prioritized.Load()))
-		b = p.Arrivals.appendTo(binary.AppendUvarint(b, uint64(p.expiring)))
-	}
-	return b
-}
-
-// decodeLimits reads the limits and time indexes. The caller holds the table's lock.
-func (m *Machine) decodeLimits(d *entry.Decoder) {
-	for n := d.Count(12); n > 0 && d.Err == nil; n-- {
-		g := m.groups[GroupID(d.Uvarint())]
-		revision := d.Uvarint()
-		l := decodeLimits(d)
-		if g == nil || d.Err != nil {
-			d.Fail("limits for an unknown group")
-			return
-		}
-		g.spec.Limits = l
-		g.limited = revision
-		g.ttlHistory = decodeTTLHistory(d)
-		m.emit(g.topic, Event{Kind: EventLimits, Group: g, Limits: &LimitsChange{l, g.ttlHistory}})
-	}
-	for n := d.Count(4); n > 0 && d.Err == nil; n-- {
-		p := m.parts[PartitionID(d.Uvarint())]
-		prioritized := d.Offset()
-		expiring := d.Offset()
-		if p == nil || d.Err != nil {
-			d.Fail("time index for an unknown partition")
-			return
-		}
-		p.expiring = expiring
-		p.Prioritized.Store(prioritized)
-		p.Arrivals.decode(d, ttlMarks)
-		m.emit(p.topic, Event{Kind: EventExtended, Partition: p, Offset: expiring})
-	}
-	for _, t := range m.topics {
-		t.prioritizing = t.hasPriorityGroup() // keeps the marks just read
-		t.measure(m.time)
-	}
-}
 
 // PriorityLevels returns the number of share group levels that limits need.
 func PriorityLevels(l *kernel.Limits) int {
@@ -289,23 +187,6 @@ func (h TTLHistory) closed(parts []*Partition, ttl time.Duration) (next TTLHisto
 		next = append(next, spans...)
 	}
 	return next
-}
-
-func (h TTLHistory) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(h)))
-	for _, s := range h {
-		b = binary.AppendUvarint(b, uint64(s.Partition))
-		b = binary.AppendUvarint(b, uint64(s.End))
-		b = binary.AppendVarint(b, int64(s.TTL))
-	}
-	return b
-}
-
-func decodeTTLHistory(d *entry.Decoder) (h TTLHistory) {
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		h = append(h, TTLSpan{PartitionID(d.Uvarint()), d.Offset(), time.Duration(d.Varint())})
-	}
-	return h
 }
 
 func messageTTL(l *kernel.Limits) time.Duration {

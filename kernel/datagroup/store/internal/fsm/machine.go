@@ -47,7 +47,7 @@ type Machine struct {
 	table
 
 	nextPartition PartitionID
-	nextGroup     GroupID
+	nextGroup     ShareGroupID
 	producers     dedup.Producers
 	packetIDs     packetIDTables
 	ids           dedup.IDTable
@@ -153,8 +153,8 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 			return err
 		}
 	}
-	if r.Err != nil {
-		return r.Err
+	if r.Err() != nil {
+		return r.Err()
 	}
 	if m.proposal != nil {
 		m.complete()
@@ -173,11 +173,11 @@ func (m *Machine) complete() {
 func (m *Machine) applySection(s *entry.Section) error {
 	switch s.Kind {
 	case entry.SectionQoS2:
-		s.Once.ID = m.key.ID
-		m.key = s.Once
-		return checkKey(&s.Once)
+		s.Key.ID = m.key.ID
+		m.key = s.Key
+		return checkKey(&s.Key)
 	case entry.SectionID:
-		m.key.ID = s.Once.ID
+		m.key.ID = s.Key.ID
 	case entry.SectionBatch:
 		return m.applyBatch(s)
 	case entry.SectionSettlement:
@@ -320,8 +320,8 @@ func (m *Machine) answer(res CommandResult) {
 	}
 }
 
-// writeKeyed queues KV writes, which are applied before the entry completes.
-func (m *Machine) writeKeyed(puts []byte) {
+// writeKV queues KV writes, which are applied before the entry completes.
+func (m *Machine) writeKV(puts []byte) {
 	if m.proposal == nil {
 		m.Completer.AddPuts(m.entry.Index, puts)
 		return

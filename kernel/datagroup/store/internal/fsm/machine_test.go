@@ -25,7 +25,7 @@ func newTestMachine() *Machine {
 	return m
 }
 
-func mustApply(t *testing.T, m *Machine, command []byte) {
+func mustApply(t testing.TB, m *Machine, command []byte) {
 	t.Helper()
 	if err := m.applyCommand(command); err != nil {
 		t.Fatal(err)

@@ -72,7 +72,7 @@ var (
 )
 
 // GroupNotFound returns the CodeNotFound error for a share group.
-func GroupNotFound(id GroupID) error {
+func GroupNotFound(id ShareGroupID) error {
 	return kernel.Errorf(kernel.CodeNotFound, "group", "", "there is no share group %d", id)
 }
 

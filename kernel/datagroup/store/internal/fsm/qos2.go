@@ -10,13 +10,14 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // qos2Delivery binds a share group record to a session. It is replicated state, so it
 // survives reconnects, restarts and failovers.
 type qos2Delivery struct {
 	kernel.QoS2ID
-	group  GroupID
+	group  ShareGroupID
 	part   PartitionID
 	offset int64
 	taken  bool
@@ -33,7 +34,7 @@ const (
 func QoS2Command(runs []byte) []byte { return append([]byte{cmdQoS2}, runs...) }
 
 // AppendBind encodes an OpBind.
-func AppendBind(b []byte, id kernel.QoS2ID, epoch uint64, g GroupID, p PartitionID, offset int64) []byte {
+func AppendBind(b []byte, id kernel.QoS2ID, epoch uint64, g ShareGroupID, p PartitionID, offset int64) []byte {
 	b = binary.AppendUvarint(AppendQoS2Op(b, OpBind, id), epoch)
 	b = binary.AppendUvarint(b, uint64(g))
 	b = binary.AppendUvarint(b, uint64(p))
@@ -48,17 +49,17 @@ func AppendQoS2Op(b []byte, op byte, id kernel.QoS2ID) []byte {
 
 // AppendQoS2Run encodes a session's operations. changes holds ops of them.
 func AppendQoS2Run(b []byte, session string, ops int, changes []byte) []byte {
-	b = entry.AppendString(b, session)
+	b = codec.AppendString(b, session)
 	b = binary.AppendUvarint(b, uint64(ops))
 	return append(b, changes...)
 }
 
 // applyQoS2 applies a cmdQoS2 command.
 func (m *Machine) applyQoS2(d *entry.Decoder) {
-	for len(d.B) > 0 && d.Err == nil {
+	for len(d.B) > 0 && d.Err() == nil {
 		session := d.String()
-		for n := d.Count(2); n > 0 && d.Err == nil; n-- {
-			m.applyPin(session, d)
+		for n := d.CountOf(2); n > 0 && d.Err() == nil; n-- {
+			m.applyQoS2Op(session, d)
 		}
 	}
 }
@@ -76,27 +77,27 @@ func (m *Machine) outdated(command []byte) bool {
 	return true
 }
 
-func (m *Machine) applyPin(session string, d *entry.Decoder) {
-	op, id := d.Byte(), d.PinID()
+func (m *Machine) applyQoS2Op(session string, d *entry.Decoder) {
+	op, id := d.Byte(), d.QoS2ID()
 	l := m.packetIDs[session]
 	var old *qos2Delivery
 	if l != nil {
-		old = l.pins[id.PacketID]
+		old = l.deliveries[id.PacketID]
 	}
 	if op != OpBind && old != nil && old.Count != id.Count {
 		old = nil // stale: the packet ID was reused
 	}
 	switch op {
 	case OpBind:
-		epoch := d.Uvarint()
-		p := &qos2Delivery{QoS2ID: id, group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()), offset: d.Offset()}
-		if d.Err != nil || epoch != m.packetIDs.epoch(session) {
+		epoch := d.Uint()
+		p := &qos2Delivery{QoS2ID: id, group: ShareGroupID(d.Uint()), part: PartitionID(d.Uint()), offset: d.Offset()}
+		if d.Err() != nil || epoch != m.packetIDs.epoch(session) {
 			return
 		}
 		if old != nil {
 			m.unbind(old)
 		}
-		m.packetIDs.of(session).pin(p)
+		m.packetIDs.of(session).addDelivery(p)
 		m.notifyBound(session, p)
 	case OpAccept:
 		if old != nil {
@@ -108,7 +109,7 @@ func (m *Machine) applyPin(session string, d *entry.Decoder) {
 		case IsAbandonedName(session):
 			m.unbindAbandoned(session, id.PacketID)
 		default:
-			delete(l.pins, id.PacketID)
+			delete(l.deliveries, id.PacketID)
 			m.abandon(session, old)
 		}
 	default:
@@ -116,11 +117,11 @@ func (m *Machine) applyPin(session string, d *entry.Decoder) {
 	}
 }
 
-func (l *packetIDTable) pin(p *qos2Delivery) {
-	if l.pins == nil {
-		l.pins = make(map[uint16]*qos2Delivery)
+func (l *packetIDTable) addDelivery(p *qos2Delivery) {
+	if l.deliveries == nil {
+		l.deliveries = make(map[uint16]*qos2Delivery)
 	}
-	l.pins[p.PacketID] = p
+	l.deliveries[p.PacketID] = p
 }
 
 // notifyBound informs the shard of a binding. If the group is gone, only the packet ID
@@ -155,8 +156,8 @@ func (m *Machine) forget(session string) {
 	}
 	delete(m.packetIDs, session)
 	var held []*ShareGroup
-	for _, packetID := range slices.Sorted(maps.Keys(l.pins)) {
-		p := l.pins[packetID]
+	for _, packetID := range slices.Sorted(maps.Keys(l.deliveries)) {
+		p := l.deliveries[packetID]
 		if g := m.groups[p.group]; g != nil && !p.taken && !slices.Contains(held, g) {
 			held = append(held, g)
 		}
@@ -174,7 +175,7 @@ func (m *Machine) dropQoS2(g *ShareGroup) {
 		return
 	}
 	for name, l := range m.packetIDs {
-		for packetID, p := range l.pins {
+		for packetID, p := range l.deliveries {
 			switch {
 			case p.group != g.ID:
 			case IsAbandonedName(name):
@@ -196,7 +197,7 @@ func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 	if l == nil {
 		return nil
 	}
-	list := slices.SortedFunc(maps.Values(l.pins), func(a, b *qos2Delivery) int { return cmp.Compare(a.Count, b.Count) })
+	list := slices.SortedFunc(maps.Values(l.deliveries), func(a, b *qos2Delivery) int { return cmp.Compare(a.Count, b.Count) })
 	out := make([]kernel.QoS2Delivery, len(list))
 	for i, p := range list {
 		out[i] = kernel.QoS2Delivery{QoS2ID: p.QoS2ID, Received: p.taken, Offset: p.offset}
@@ -213,7 +214,7 @@ func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 func (ls packetIDTables) appendQoS2(b []byte) []byte {
 	var with []string
 	for session, l := range ls {
-		if len(l.pins) > 0 {
+		if len(l.deliveries) > 0 {
 			with = append(with, session)
 		}
 	}
@@ -221,9 +222,9 @@ func (ls packetIDTables) appendQoS2(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(with)))
 	for _, session := range with {
 		l := ls[session]
-		b = binary.AppendUvarint(entry.AppendString(b, session), uint64(len(l.pins)))
-		for _, packetID := range slices.Sorted(maps.Keys(l.pins)) {
-			p := l.pins[packetID]
+		b = binary.AppendUvarint(codec.AppendString(b, session), uint64(len(l.deliveries)))
+		for _, packetID := range slices.Sorted(maps.Keys(l.deliveries)) {
+			p := l.deliveries[packetID]
 			b = binary.AppendUvarint(b, uint64(packetID))
 			b = binary.AppendUvarint(b, p.Count)
 			b = binary.AppendUvarint(b, uint64(p.group))
@@ -236,16 +237,16 @@ func (ls packetIDTables) appendQoS2(b []byte) []byte {
 
 // decodeQoS2 reads the outbound deliveries, after the groups, and informs the shards.
 func (m *Machine) decodeQoS2(d *entry.Decoder) {
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
 		session := d.String()
 		l := m.packetIDs.of(session)
-		for k := d.Count(6); k > 0 && d.Err == nil; k-- {
+		for k := d.CountOf(6); k > 0 && d.Err() == nil; k-- {
 			p := &qos2Delivery{
-				QoS2ID: d.PinID(), group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()),
+				QoS2ID: d.QoS2ID(), group: ShareGroupID(d.Uint()), part: PartitionID(d.Uint()),
 				offset: d.Offset(), taken: d.Bool(),
 			}
-			if d.Err == nil {
-				l.pin(p)
+			if d.Err() == nil {
+				l.addDelivery(p)
 				m.notifyBound(session, p)
 				if p.taken && IsAbandonedName(session) {
 					m.unbindAbandoned(session, p.PacketID)
@@ -264,16 +265,16 @@ func (m *Machine) abandon(session string, p *qos2Delivery) {
 	m.unbind(p)
 	o := &qos2Delivery{QoS2ID: p.QoS2ID, group: p.group, part: p.part, offset: p.offset}
 	name := abandonedName(session, m.index)
-	m.packetIDs.of(name).pin(o)
+	m.packetIDs.of(name).addDelivery(o)
 	m.notifyBound(name, o)
 }
 
 // unbindAbandoned ends an abandoned delivery.
 func (m *Machine) unbindAbandoned(name string, packetID uint16) {
 	l := m.packetIDs[name]
-	m.unbind(l.pins[packetID])
-	delete(l.pins, packetID)
-	if len(l.pins) == 0 {
+	m.unbind(l.deliveries[packetID])
+	delete(l.deliveries, packetID)
+	if len(l.deliveries) == 0 {
 		delete(m.packetIDs, name)
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // maxSession is the longest name of a session.
@@ -17,10 +19,10 @@ const maxSession = 2 * MaxName
 // outbound ones in flight. It is replicated state, so every replica detects the same
 // duplicates.
 type packetIDTable struct {
-	epoch    uint64                   // the attachment that may change the table
-	sequence uint64                   // of its last SessionUpdate
-	used     map[uint16]uint64        // see Machine.PacketIDs
-	pins     map[uint16]*qos2Delivery // by packet ID
+	epoch      uint64                   // the attachment that may change the table
+	sequence   uint64                   // of its last SessionUpdate
+	used       map[uint16]uint64        // see Machine.PacketIDs
+	deliveries map[uint16]*qos2Delivery // by packet ID
 }
 
 // packetIDTables maps session names to their tables. A table lasts until its session is
@@ -48,7 +50,7 @@ func (ls packetIDTables) of(session string) *packetIDTable {
 func (ls packetIDTables) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ls)))
 	for _, session := range slices.Sorted(maps.Keys(ls)) {
-		b = ls[session].appendTo(entry.AppendString(b, session))
+		b = ls[session].appendTo(codec.AppendString(b, session))
 	}
 	return b
 }
@@ -64,17 +66,17 @@ func (l *packetIDTable) appendTo(b []byte) []byte {
 }
 
 func (ls packetIDTables) decode(d *entry.Decoder) {
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
 		l := ls.of(d.String())
 		l.decode(d)
 	}
 }
 
 func (l *packetIDTable) decode(d *entry.Decoder) {
-	l.epoch, l.sequence = d.Uvarint(), d.Uvarint()
-	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
+	l.epoch, l.sequence = d.Uint(), d.Uint()
+	for n := d.CountOf(2); n > 0 && d.Err() == nil; n-- {
 		packetID := d.PacketID()
-		l.use(packetID, d.Uvarint())
+		l.use(packetID, d.Uint())
 	}
 }
 
@@ -86,7 +88,7 @@ func (l *packetIDTable) use(packetID uint16, parts uint64) {
 }
 
 func (l *packetIDTable) release(d *entry.Decoder) {
-	for n := d.Count(1); n > 0 && d.Err == nil; n-- {
+	for n := d.CountOf(1); n > 0 && d.Err() == nil; n-- {
 		delete(l.used, d.PacketID())
 	}
 	if len(l.used) == 0 {
@@ -94,18 +96,16 @@ func (l *packetIDTable) release(d *entry.Decoder) {
 	}
 }
 
-func sessionCommand(kind byte, session string, epoch uint64) []byte {
-	return binary.AppendUvarint(entry.AppendString([]byte{kind}, session), epoch)
-}
-
 // FenceCommand raises a session's epoch. It deletes state last fenced before since.
 func FenceCommand(session string, epoch, since uint64) []byte {
-	return binary.AppendUvarint(sessionCommand(cmdFence, session, epoch), since)
+	return encodeCommand(cmdFence, &storepb.FenceSession{Session: []byte(session), Epoch: epoch, FirstEpoch: since})
 }
 
 // UpdateCommand changes a session's packet IDs if epoch is the session's.
 func UpdateCommand(session string, epoch uint64, u SessionUpdate) []byte {
-	b := binary.AppendUvarint(sessionCommand(cmdUpdate, session, epoch), u.Sequence)
+	b := codec.AppendString([]byte{cmdUpdate}, session)
+	b = binary.AppendUvarint(b, epoch)
+	b = binary.AppendUvarint(b, u.Sequence)
 	b = binary.AppendUvarint(b, uint64(len(u.Release)))
 	for _, n := range u.Release {
 		b = binary.AppendUvarint(b, uint64(n))
@@ -121,7 +121,7 @@ func UpdateCommand(session string, epoch uint64, u SessionUpdate) []byte {
 
 // ForgetCommand deletes a session's QoS 2 state, unless it has a later epoch.
 func ForgetCommand(session string, epoch uint64) []byte {
-	return sessionCommand(cmdForget, session, epoch)
+	return encodeCommand(cmdForget, &storepb.ForgetSession{Session: []byte(session), Epoch: epoch})
 }
 
 // PutIfStoredCommand makes a put command depend on a batch of its entry, so that a duplicate
@@ -130,35 +130,53 @@ func PutIfStoredCommand(batch int32, put []byte) []byte {
 	return append(binary.AppendUvarint([]byte{cmdPutIfStored}, uint64(batch)), put[1:]...)
 }
 
-// applySession applies a cmdFence, cmdUpdate or cmdForget.
-func (m *Machine) applySession(kind byte, d *entry.Decoder) (res CommandResult) {
-	session, epoch := d.String(), d.Uvarint()
+// fenceSession applies a cmdFence.
+func (m *Machine) fenceSession(d *entry.Decoder) (res CommandResult) {
+	var c storepb.FenceSession
+	decodeCommand(d, &c)
+	if d.Err() != nil {
+		return res
+	}
+	session := string(c.Session)
 	current := m.packetIDs.epoch(session)
-	switch {
-	case d.Err != nil:
-	case kind == cmdForget:
-		if current <= epoch {
-			m.forget(session)
-		}
-	case current > epoch, kind == cmdUpdate && current != epoch:
-		res.Err = ErrFenced
-	case kind == cmdFence:
-		if since := d.Uvarint(); current < since {
-			m.forget(session)
-		}
-		if l := m.packetIDs.of(session); l.epoch != epoch {
-			l.epoch, l.sequence = epoch, 0
-		}
-	default:
-		l, sequence := m.packetIDs.of(session), d.Uvarint()
-		if sequence != 0 && sequence <= l.sequence {
-			break
-		}
-		l.sequence = max(l.sequence, sequence)
-		l.release(d)
-		for len(d.B) > 0 && d.Err == nil {
-			m.applyPin(session, d)
-		}
+	if current > c.Epoch {
+		return CommandResult{Err: ErrFenced}
+	}
+	if current < c.FirstEpoch {
+		m.forget(session)
+	}
+	if l := m.packetIDs.of(session); l.epoch != c.Epoch {
+		l.epoch, l.sequence = c.Epoch, 0
+	}
+	return res
+}
+
+// forgetSession applies a cmdForget.
+func (m *Machine) forgetSession(d *entry.Decoder) {
+	var c storepb.ForgetSession
+	decodeCommand(d, &c)
+	if session := string(c.Session); d.Err() == nil && m.packetIDs.epoch(session) <= c.Epoch {
+		m.forget(session)
+	}
+}
+
+// updateSession applies a cmdUpdate.
+func (m *Machine) updateSession(d *entry.Decoder) (res CommandResult) {
+	session, epoch := d.String(), d.Uint()
+	if d.Err() != nil {
+		return res
+	}
+	if m.packetIDs.epoch(session) != epoch {
+		return CommandResult{Err: ErrFenced}
+	}
+	l, sequence := m.packetIDs.of(session), d.Uint()
+	if sequence != 0 && sequence <= l.sequence {
+		return res
+	}
+	l.sequence = max(l.sequence, sequence)
+	l.release(d)
+	for len(d.B) > 0 && d.Err() == nil {
+		m.applyQoS2Op(session, d)
 	}
 	return res
 }

@@ -1,32 +1,35 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // Optional sections that follow the producer state, each a kind byte and its content.
 const (
-	partLimits  = 10
-	partLedgers = 20
-	partPins    = 21
-	partIDs     = 40
+	partInboundQoS2  = 20
+	partOutboundQoS2 = 21
+	partIDs          = 40
 )
 
 // Snapshot is a copy of the tables at one log index. Copying blocks Apply far less
 // than encoding, which takes most of a second for 100,000 topics.
 type Snapshot struct {
-	head   []byte // encoded data before the topics
+	head   *storepb.Tables
 	topics []topicSnapshot
 	parts  []partitionSnapshot // partitions of all topics, in order
 	groups []groupSnapshot
@@ -46,19 +49,22 @@ type partitionSnapshot struct {
 	index     int32
 	retention kernel.Retention
 	ordered   bool
+	tracking  *storepb.PartitionTracking // nil for most partitions
 }
 
 type groupSnapshot struct {
-	share    *ShareGroup // only Owner and Limits of its spec can change
-	revision uint64
-	owner    bool
-	marks    Mark
+	share          *ShareGroup // for the fields that never change
+	limits         *kernel.Limits
+	limitsRevision uint64
+	ttlHistory     TTLHistory
+	owner          bool
+	marks          Mark
 }
 
-// spec returns the group's spec at snapshot time, without limits.
+// spec returns the group's spec at snapshot time.
 func (g *groupSnapshot) spec() ShareGroupSpec {
 	s := &g.share.spec
-	return ShareGroupSpec{Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart}
+	return ShareGroupSpec{Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart, Limits: g.limits}
 }
 
 // Snapshot copies the tables. The caller must exclude Apply.
@@ -67,81 +73,124 @@ func (m *Machine) Snapshot() *Snapshot {
 		topics: make([]topicSnapshot, 0, len(m.topics)),
 		parts:  make([]partitionSnapshot, 0, len(m.parts)),
 		groups: make([]groupSnapshot, 0, len(m.groups)),
+		head: &storepb.Tables{
+			Time:           m.time,
+			Sequence:       m.sequence,
+			NextPartition:  uint64(m.nextPartition),
+			NextShareGroup: uint64(m.nextGroup),
+			TopicCount:     uint64(len(m.topics)),
+		},
 	}
-	f.head = binary.AppendVarint(f.head, m.time)
-	f.head = binary.AppendVarint(f.head, int64(m.sequence))
-	f.head = binary.AppendUvarint(f.head, uint64(m.nextPartition))
-	f.head = binary.AppendUvarint(f.head, uint64(m.nextGroup))
-	var limited []*ShareGroup
-	var timed []*Partition
 	for _, t := range m.topics { // a single pass, because publishers wait for it
 		f.topics = append(f.topics, topicSnapshot{t.ID, t.revision, len(f.parts), len(f.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
-			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, p.retention, t.Ordered})
-			if p.hasTTL() || p.expiring > 0 || p.Prioritized.Load() > 0 {
-				timed = append(timed, p)
-			}
+			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, p.retention, t.Ordered, p.tracking()})
 		}
 		for _, g := range t.groups {
-			f.groups = append(f.groups, groupSnapshot{g, g.revision, g.spec.Owner, g.marks})
-			if g.spec.Limits != nil {
-				limited = append(limited, g)
-			}
+			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks})
 		}
 	}
 	f.tail = m.producers.AppendTo(f.tail)
-	f.tail = entry.AppendBytes(append(f.tail, partLimits), appendTimes(appendAllLimits(nil, limited), timed))
-	f.tail = entry.AppendBytes(append(f.tail, partLedgers), m.packetIDs.appendTo(nil))
-	f.tail = entry.AppendBytes(append(f.tail, partPins), m.packetIDs.appendQoS2(nil))
+	f.tail = codec.AppendBytes(append(f.tail, partInboundQoS2), m.packetIDs.appendTo(nil))
+	f.tail = codec.AppendBytes(append(f.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
 	f.ids = m.ids.Snapshot()
 	return f
+}
+
+// tracking copies what the partition knows about expiring and prioritized records. It
+// returns nil if there is nothing.
+func (p *Partition) tracking() *storepb.PartitionTracking {
+	prioritized := p.Prioritized.Load()
+	if !p.hasTTL() && p.expiring == 0 && prioritized == 0 {
+		return nil
+	}
+	return &storepb.PartitionTracking{Prioritized: uint64(prioritized), Expiring: uint64(p.expiring), Arrivals: p.Arrivals.appendTo(nil)}
 }
 
 // AppendTo encodes the tables; equal machines give equal bytes. It is not safe for
 // concurrent use.
 func (f *Snapshot) AppendTo(b []byte) []byte {
 	slices.SortFunc(f.topics, func(a, b topicSnapshot) int { return slices.Compare(a.id[:], b.id[:]) })
-	b = slices.Grow(b, f.size())
-	b = append(b, f.head...)
-	b = binary.AppendUvarint(b, uint64(len(f.topics)))
+	w := &rowWriter{b: slices.Grow(b, f.size())}
+	w.write(f.head)
 	for i := range f.topics {
-		b = f.appendTopic(b, &f.topics[i])
+		t := &f.topics[i]
+		w.writeTopic(t)
+		for k := range t.parts {
+			w.writePartition(&f.parts[t.part+k])
+		}
+		for k := range t.count {
+			w.writeShareGroup(&f.groups[t.group+k])
+		}
 	}
-	b = append(b, f.tail...)
+	b = append(w.b, f.tail...)
 	if len(f.ids) > 0 {
-		b = entry.AppendBytes(append(b, partIDs), dedup.AppendIDs(nil, f.ids))
+		b = codec.AppendBytes(append(b, partIDs), dedup.AppendIDs(nil, f.ids))
 	}
 	return b
 }
 
 // size estimates the encoded size generously, to avoid regrowing a large slice.
 func (f *Snapshot) size() int {
-	n := len(f.head) + len(f.tail) + 32*len(f.topics) + 32*len(f.parts) + 48*len(f.groups)
+	n := 64 + len(f.tail) + 32*len(f.topics) + 40*len(f.parts) + 32*len(f.groups)
+	for i := range f.parts {
+		if t := f.parts[i].tracking; t != nil {
+			n += 16 + len(t.Arrivals)
+		}
+	}
 	for i := range f.groups {
-		a := &f.groups[i].share.spec.Address
-		n += len(a.Tenant) + len(a.Group) + len(a.Topic)
+		g := &f.groups[i]
+		a := g.share.Address()
+		n += len(a.Tenant) + len(a.Group) + len(a.Topic) + 20*len(g.ttlHistory)
+		if g.limits != nil {
+			n += 48 + len(g.limits.DeadLetterExchange)
+		}
 	}
 	return n
 }
 
-func (f *Snapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
-	b = append(b, t.id[:]...)
-	b = binary.AppendUvarint(b, t.revision)
-	b = binary.AppendUvarint(b, uint64(t.parts))
-	for i := t.part; i < t.part+t.parts; i++ {
-		p := &f.parts[i]
-		b = binary.AppendUvarint(b, uint64(p.id))
-		b = binary.AppendUvarint(b, uint64(p.index))
-		b = entry.AppendBool(appendRetention(b, p.retention), p.ordered)
+// rowWriter appends length-prefixed messages to b. It reuses one message of each type, so
+// that large tables need no memory beyond their encoding.
+type rowWriter struct {
+	b       []byte
+	scratch []byte
+
+	topic          storepb.Topic
+	partition      storepb.Partition
+	partitionSpec  storepb.PartitionSpec
+	shareGroup     storepb.ShareGroup
+	shareGroupSpec storepb.ShareGroupSpec
+}
+
+func (w *rowWriter) write(msg proto.Message) {
+	w.scratch = appendMessage(w.scratch[:0], msg)
+	w.b = codec.AppendBytes(w.b, w.scratch)
+}
+
+func (w *rowWriter) writeTopic(t *topicSnapshot) {
+	w.topic = storepb.Topic{Id: t.id[:], Revision: t.revision, PartitionCount: uint64(t.parts), ShareGroupCount: uint64(t.count)}
+	w.write(&w.topic)
+}
+
+func (w *rowWriter) writePartition(p *partitionSnapshot) {
+	spec := PartitionSpec{Index: p.index, Retention: p.retention, Ordered: p.ordered}
+	w.partition = storepb.Partition{Id: uint64(p.id), Spec: setPartitionSpec(&w.partitionSpec, spec), Tracking: p.tracking}
+	w.write(&w.partition)
+}
+
+func (w *rowWriter) writeShareGroup(g *groupSnapshot) {
+	w.shareGroup = storepb.ShareGroup{
+		Id:             uint64(g.share.ID),
+		Revision:       g.share.revision,
+		Spec:           setShareGroupSpec(&w.shareGroupSpec, g.spec()),
+		Marks:          uint32(g.marks),
+		LimitsRevision: g.limitsRevision,
 	}
-	b = binary.AppendUvarint(b, uint64(t.count))
-	for i := t.group; i < t.group+t.count; i++ {
-		g := &f.groups[i]
-		b = binary.AppendUvarint(b, uint64(g.share.ID))
-		b = binary.AppendUvarint(b, g.revision)
-		b = append(appendGroupSpec(b, g.spec()), byte(g.marks))
+	for _, s := range g.ttlHistory {
+		span := &storepb.TTLSpan{Partition: uint64(s.Partition), End: uint64(s.End), Ttl: int64(s.TTL)}
+		w.shareGroup.TtlHistory = append(w.shareGroup.TtlHistory, span)
 	}
-	return b
+	w.write(&w.shareGroup)
 }
 
 // Restore replaces the whole state by that of a checkpoint which the leader
@@ -198,16 +247,20 @@ func (m *Machine) Load(sv *snapshot.State) error {
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
-	d := &entry.Decoder{B: sv.Tables}
-	m.time, m.sequence = d.Varint(), int32(d.Varint())
-	m.nextPartition, m.nextGroup = PartitionID(d.Uvarint()), GroupID(d.Uvarint())
-	for n := d.Count(16); n > 0 && d.Err == nil; n-- {
+	d := entry.NewDecoder(sv.Tables)
+	var head storepb.Tables
+	decodeRow(d, &head)
+	m.time = head.Time
+	m.sequence = head.Sequence
+	m.nextPartition = PartitionID(head.NextPartition)
+	m.nextGroup = ShareGroupID(head.NextShareGroup)
+	for n := head.TopicCount; n > 0 && d.Err() == nil; n-- {
 		m.decodeTopic(d)
 	}
 	m.producers.Decode(d)
 	m.decodeParts(d)
-	if d.Err != nil {
-		return d.Err
+	if d.Err() != nil {
+		return d.Err()
 	}
 	for _, ws := range sv.Windows {
 		g, p := m.groups[ws.Group], m.parts[ws.Partition]
@@ -224,53 +277,95 @@ func (m *Machine) Load(sv *snapshot.State) error {
 	return nil
 }
 
+// decodeTopic reads a topic with its partitions and share groups. The caller holds the
+// table's lock.
 func (m *Machine) decodeTopic(d *entry.Decoder) {
-	topicID, topicRevision := d.TopicID(), d.Uvarint()
+	var row storepb.Topic
+	decodeRow(d, &row)
+	id := toTopicID(d, row.Id)
 	var t *Topic
-	for n := d.Count(6); n > 0 && d.Err == nil; n-- {
-		id, spec := PartitionID(d.Uvarint()), PartitionSpec{Index: int32(d.Int(1<<31 - 1)), Retention: decodeRetention(d), Ordered: d.Bool()}
-		if t == nil {
-			t = m.newTopic(topicID, id, spec.Ordered)
-		}
-		if d.Err != nil || m.log.Partition(uint64(id)) == nil {
+	var part storepb.Partition
+	for range row.PartitionCount {
+		decodeRow(d, &part)
+		spec := toPartitionSpec(d, part.Spec)
+		if d.Err() != nil || m.log.Partition(part.Id) == nil {
 			d.Fail("partition missing from the manifest")
 			return
 		}
-		p := m.addPartition(t, id, spec)
+		if t == nil {
+			t = m.newTopic(id, PartitionID(part.Id), spec.Ordered)
+		}
+		p := m.addPartition(t, PartitionID(part.Id), spec)
 		t.Ends.Add(p.Log.End())
+		if part.Tracking != nil {
+			m.loadTracking(d, p, part.Tracking)
+		}
 	}
 	if t == nil {
-		t = m.newTopic(topicID, 0, false)
+		t = m.newTopic(id, 0, false)
 	}
-	t.revision = topicRevision
+	t.revision = row.Revision
 	m.topics[t.ID] = t
-	for n := d.Count(20); n > 0 && d.Err == nil; n-- {
-		id, revision := GroupID(d.Uvarint()), d.Uvarint()
-		spec, marks := decodeGroupSpec(d), Mark(d.Byte())
-		if d.Err == nil {
-			m.addGroup(t, id, spec, revision).marks = marks
-		}
+	for n := row.ShareGroupCount; n > 0 && d.Err() == nil; n-- {
+		m.decodeShareGroup(d, t)
+	}
+	t.prioritizing = t.hasPriorityGroup() // so that measure keeps the offsets just read
+	t.measure(m.time)
+}
+
+func (m *Machine) loadTracking(d *entry.Decoder, p *Partition, row *storepb.PartitionTracking) {
+	p.expiring = d.ToOffset(row.Expiring)
+	p.Prioritized.Store(d.ToOffset(row.Prioritized))
+	arrivals := entry.NewDecoder(row.Arrivals)
+	p.Arrivals.decode(arrivals, ttlMarks)
+	if arrivals.Done() != nil {
+		d.Fail("malformed time index")
+	}
+	m.emit(p.topic, Event{Kind: EventExtended, Partition: p, Offset: p.expiring})
+}
+
+func (m *Machine) decodeShareGroup(d *entry.Decoder, t *Topic) {
+	var row storepb.ShareGroup
+	decodeRow(d, &row)
+	var history TTLHistory
+	for _, s := range row.TtlHistory {
+		history = append(history, TTLSpan{PartitionID(s.Partition), d.ToOffset(s.End), time.Duration(s.Ttl)})
+	}
+	if row.Spec == nil {
+		d.Fail("share group without a spec")
+	}
+	if d.Err() != nil {
+		return
+	}
+	spec := toShareGroupSpec(t.ID, row.Spec)
+	limits := spec.Limits
+	spec.Limits = nil // the Dispatcher gets them together with the TTL history
+	g := m.addGroup(t, ShareGroupID(row.Id), spec, row.Revision)
+	g.marks = Mark(row.Marks)
+	g.limited = row.LimitsRevision
+	if limits != nil {
+		g.spec.Limits = limits
+		g.ttlHistory = history
+		m.emit(t, Event{Kind: EventLimits, Group: g, Limits: &LimitsChange{limits, history}})
 	}
 }
 
 // decodeParts reads the optional sections.
 func (m *Machine) decodeParts(d *entry.Decoder) {
-	for len(d.B) > 0 && d.Err == nil {
+	for len(d.B) > 0 && d.Err() == nil {
 		kind := d.Byte()
-		part := &entry.Decoder{B: d.Bytes()}
+		part := entry.NewDecoder(d.Prefixed())
 		switch kind {
-		case partLimits:
-			m.decodeLimits(part)
-		case partLedgers:
+		case partInboundQoS2:
 			m.packetIDs.decode(part)
-		case partPins:
+		case partOutboundQoS2:
 			m.decodeQoS2(part)
 		case partIDs:
 			m.ids.Decode(part, func(id PartitionID) bool { return m.parts[id] != nil })
 		default:
 			d.Fail(fmt.Sprintf("unknown checkpoint section %d", kind))
 		}
-		if part.Err != nil || len(part.B) > 0 {
+		if part.Done() != nil {
 			d.Fail(fmt.Sprintf("malformed checkpoint section %d", kind))
 		}
 	}

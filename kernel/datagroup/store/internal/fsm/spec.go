@@ -7,8 +7,8 @@ import (
 
 // IDs of partitions and share groups within a data group.
 type (
-	PartitionID = entry.PartitionID
-	GroupID     = entry.ShareGroupID
+	PartitionID  = entry.PartitionID
+	ShareGroupID = entry.ShareGroupID
 )
 
 // MaxName is the longest tenant, group or topic name in bytes. Callers check it before they
@@ -55,7 +55,7 @@ type TopicInfo struct {
 
 // ShareGroupInfo names a share group in listings.
 type ShareGroupInfo struct {
-	ID             GroupID
+	ID             ShareGroupID
 	Revision       uint64 // as given at its creation
 	LimitsRevision uint64 // as given with its latest limits
 	Marks          Mark

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -26,20 +27,22 @@ func (m *Machine) Attach(s Storage, index uint64) { m.storage, m.index = s, inde
 
 // merge starts a segment compaction at the end of the entry; see startFiles.
 func (m *Machine) merge(d *entry.Decoder) {
-	ids := make([]uint64, 0, snapshot.MaxMerge)
-	for n := d.Int(snapshot.MaxMerge); n > 0 && d.Err == nil; n-- {
-		ids = append(ids, d.Uint64())
+	var c storepb.Merge
+	decodeCommand(d, &c)
+	if len(c.Segments) > snapshot.MaxMerge {
+		d.Fail("too many segments to merge")
 	}
-	if d.Err == nil {
-		m.mergeDue = ids
+	if d.Err() == nil {
+		m.mergeDue = append([]uint64{}, c.Segments...) // not nil, even if empty
 	}
 }
 
 // compact starts a compaction step at the end of the entry, unless that has a flush.
 func (m *Machine) compact(d *entry.Decoder) {
-	step := &log.CompactionStep{Partition: d.Uvarint(), First: d.Varint(), End: d.Varint(), Limit: d.Varint(), Now: d.Varint(), Horizon: d.Varint()}
-	if d.Err == nil {
-		m.compactDue = step
+	var c storepb.Compact
+	decodeCommand(d, &c)
+	if d.Err() == nil {
+		m.compactDue = &log.CompactionStep{Partition: c.Partition, First: c.First, End: c.End, Limit: c.Limit, Now: c.Now, Horizon: c.Horizon}
 	}
 }
 
@@ -80,8 +83,8 @@ func (m *Machine) beginFlush() {
 
 // startMerge queues the segment or key compaction that this entry has planned. It passes
 // through the shards like a flush does, to stay ordered after earlier flushes.
-func (m *Machine) startMerge(plan *log.Plan, ids []uint64, keyed PartitionID) {
-	job := m.storage.Writer.NewMerge(m.entry.Index, plan, ids, keyed, m.Dispatcher.Shards())
+func (m *Machine) startMerge(plan *log.Plan, ids []uint64, compacted PartitionID) {
+	job := m.storage.Writer.NewMerge(m.entry.Index, plan, ids, compacted, m.Dispatcher.Shards())
 	m.Dispatcher.Notify(Event{Kind: EventMerge, Job: job})
 	m.Completer.AddCall(job.Reached)
 }

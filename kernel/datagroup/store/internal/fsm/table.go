@@ -52,7 +52,7 @@ type Partition struct {
 // ShareGroup is the replicated state of a share group, except for its windows, which the
 // Dispatcher derives from events. Its fields follow the rule of Topic.
 type ShareGroup struct {
-	ID       GroupID
+	ID       ShareGroupID
 	Dispatch any         // belongs to the Dispatcher
 	Deleted  atomic.Bool // set before any event about the deletion
 
@@ -74,7 +74,7 @@ type table struct {
 	mu     sync.RWMutex
 	topics map[kernel.TopicID]*Topic
 	parts  map[PartitionID]*Partition
-	groups map[GroupID]*ShareGroup
+	groups map[ShareGroupID]*ShareGroup
 	names  map[groupName]*ShareGroup
 
 	compacted map[PartitionID]CompactedPartition // partitions with key compaction
@@ -90,7 +90,7 @@ func newTable() table {
 	return table{
 		topics: make(map[kernel.TopicID]*Topic),
 		parts:  make(map[PartitionID]*Partition),
-		groups: make(map[GroupID]*ShareGroup),
+		groups: make(map[ShareGroupID]*ShareGroup),
 		names:  make(map[groupName]*ShareGroup),
 
 		compacted: make(map[PartitionID]CompactedPartition),
@@ -98,7 +98,7 @@ func newTable() table {
 }
 
 // ShareGroup returns a share group, or nil.
-func (tb *table) ShareGroup(id GroupID) *ShareGroup {
+func (tb *table) ShareGroup(id ShareGroupID) *ShareGroup {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	return tb.groups[id]
@@ -220,8 +220,8 @@ func (tb *table) PartitionUsage(id kernel.TopicID, index int32) (start, bytes in
 	return 0, 0, false
 }
 
-// ShareGroupInfo describes a share group; ok is false if it does not exist.
-func (tb *table) GroupInfo(id GroupID) (_ ShareGroupInfo, ok bool) {
+// GroupInfo describes a share group; ok is false if it does not exist.
+func (tb *table) GroupInfo(id ShareGroupID) (_ ShareGroupInfo, ok bool) {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	if s := tb.groups[id]; s != nil {
@@ -273,6 +273,6 @@ func (tb *table) CompactedFrom(first PartitionID) []CompactedPartition {
 }
 
 // searchGroup returns the position of a share group in t.groups.
-func (t *Topic) searchGroup(id GroupID) (int, bool) {
-	return slices.BinarySearchFunc(t.groups, id, func(g *ShareGroup, id GroupID) int { return cmp.Compare(g.ID, id) })
+func (t *Topic) searchGroup(id ShareGroupID) (int, bool) {
+	return slices.BinarySearchFunc(t.groups, id, func(g *ShareGroup, id ShareGroupID) int { return cmp.Compare(g.ID, id) })
 }

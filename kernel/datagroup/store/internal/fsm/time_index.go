@@ -134,8 +134,8 @@ func (x *TimeIndex) appendTo(dst []byte) []byte {
 }
 
 func (x *TimeIndex) decode(d *entry.Decoder, maxMarks int) {
-	x.last = d.Varint()
-	for n := d.Int(maxMarks); n > 0 && d.Err == nil; n-- {
-		x.marks = append(x.marks, timeMark{d.Varint(), d.Offset()})
+	x.last = d.Int()
+	for n := d.UpTo(maxMarks); n > 0 && d.Err() == nil; n-- {
+		x.marks = append(x.marks, timeMark{d.Int(), d.Offset()})
 	}
 }

@@ -49,10 +49,10 @@ func TestTimeIndex(t *testing.T) {
 				}
 			}
 			var back TimeIndex
-			d := &entry.Decoder{B: x.appendTo(nil)}
+			d := entry.NewDecoder(x.appendTo(nil))
 			back.decode(d, tc.scale.marks)
-			if d.Err != nil || len(d.B) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
-				t.Errorf("decoded index differs from the encoded one (error %v)", d.Err)
+			if d.Err() != nil || len(d.B) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
+				t.Errorf("decoded index differs from the encoded one (error %v)", d.Err())
 			}
 		})
 	}

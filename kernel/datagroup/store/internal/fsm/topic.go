@@ -2,22 +2,23 @@ package fsm
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
 func (m *Machine) createPartitions(d *entry.Decoder) (res CommandResult) {
-	id, revision := d.TopicID(), d.Uvarint()
-	n := d.Count(3)
-	specs := make([]PartitionSpec, 0, n)
-	for ; n > 0 && d.Err == nil; n-- {
-		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: decodeRetention(d), Ordered: d.Bool()})
+	var c storepb.CreatePartitions
+	decodeCommand(d, &c)
+	id := toTopicID(d, c.TopicId)
+	specs := make([]PartitionSpec, len(c.Partitions))
+	for i, p := range c.Partitions {
+		specs[i] = toPartitionSpec(d, p)
 	}
-	if d.Err != nil {
+	if d.Err() != nil {
 		return res
 	}
 	t := m.topics[id]
@@ -27,7 +28,7 @@ func (m *Machine) createPartitions(d *entry.Decoder) (res CommandResult) {
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
 	m.topics[id] = t
-	t.revision = max(t.revision, revision)
+	t.revision = max(t.revision, c.Revision)
 	for _, s := range specs {
 		p := t.part(s.Index)
 		if p == nil {
@@ -116,22 +117,24 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 }
 
 func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
-	id, revision := d.TopicID(), d.Uvarint()
-	r := decodeRetention(d)
+	var c storepb.SetRetention
+	decodeCommand(d, &c)
+	id := toTopicID(d, c.TopicId)
+	r := c.Retention.Kernel()
 	t := m.topics[id]
-	if d.Err != nil {
+	if d.Err() != nil {
 		return res
 	}
 	if t == nil {
 		res.Err = kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "not found in the data group")
 		return res
 	}
-	if revision < t.revision {
+	if c.Revision < t.revision {
 		return res // overtaken by a later command
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
-	t.revision = revision
+	t.revision = c.Revision
 	for _, p := range t.parts {
 		p.retention = r
 		m.trackCompaction(p)
@@ -140,29 +143,17 @@ func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
 	return res
 }
 
+// createGroup creates a share group. It begins at the command's offsets, or else as its spec says.
 func (m *Machine) createGroup(d *entry.Decoder) (res CommandResult) {
-	revision, spec := d.Uvarint(), decodeGroupSpec(d)
-	return m.makeGroup(d, spec, nil, revision)
-}
-
-func (m *Machine) createAt(d *entry.Decoder) CommandResult {
-	revision, spec := d.Uvarint(), decodeGroupSpec(d)
-	if d.Bool() {
-		spec.Limits = decodeLimits(d)
-	}
+	var c storepb.CreateShareGroup
+	decodeCommand(d, &c)
+	spec := toShareGroupSpec(toTopicID(d, c.TopicId), c.Spec)
 	offsets := make(map[int32]int64)
-	for n := d.Uvarint(); n > 0 && d.Err == nil; n-- {
-		index := int32(d.Int(math.MaxInt32))
-		offsets[index] = d.Offset()
+	for _, s := range c.Starts {
+		offsets[toPartitionIndex(d, s.PartitionIndex)] = d.ToOffset(s.Offset)
 	}
-	return m.makeGroup(d, spec, offsets, revision)
-}
-
-// makeGroup makes a group that begins at offsets, if there are any, else as spec
-// says.
-func (m *Machine) makeGroup(d *entry.Decoder, spec ShareGroupSpec, offsets map[int32]int64, revision uint64) (res CommandResult) {
 	t := m.topics[spec.Topic]
-	if d.Err != nil {
+	if d.Err() != nil {
 		return res
 	}
 	if t == nil {
@@ -174,7 +165,7 @@ func (m *Machine) makeGroup(d *entry.Decoder, spec ShareGroupSpec, offsets map[i
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
-	g := m.addGroup(t, m.nextGroup, spec, revision)
+	g := m.addGroup(t, m.nextGroup, spec, c.Revision)
 	m.nextGroup++
 	for _, p := range t.parts {
 		start := p.Log.End()
@@ -194,7 +185,7 @@ func (m *Machine) makeGroup(d *entry.Decoder, spec ShareGroupSpec, offsets map[i
 
 // addGroup makes a share group without windows. The caller holds the table's
 // lock.
-func (m *Machine) addGroup(t *Topic, id GroupID, spec ShareGroupSpec, revision uint64) *ShareGroup {
+func (m *Machine) addGroup(t *Topic, id ShareGroupID, spec ShareGroupSpec, revision uint64) *ShareGroup {
 	g := m.Dispatcher.NewShareGroup(t, spec)
 	g.ID = id
 	g.topic = t
@@ -210,8 +201,10 @@ func (m *Machine) addGroup(t *Topic, id GroupID, spec ShareGroupSpec, revision u
 }
 
 func (m *Machine) setOwner(d *entry.Decoder) (res CommandResult) {
-	id, owner := GroupID(d.Uvarint()), d.Bool()
-	if d.Err != nil {
+	var c storepb.SetOwner
+	decodeCommand(d, &c)
+	id := ShareGroupID(c.ShareGroup)
+	if d.Err() != nil {
 		return res
 	}
 	g := m.groups[id]
@@ -220,13 +213,13 @@ func (m *Machine) setOwner(d *entry.Decoder) (res CommandResult) {
 		return res
 	}
 	m.table.mu.Lock()
-	g.spec.Owner = owner
+	g.spec.Owner = c.Owner
 	m.table.mu.Unlock()
-	m.emit(g.topic, Event{Kind: EventOwner, Group: g, Owner: owner})
+	m.emit(g.topic, Event{Kind: EventOwner, Group: g, Owner: c.Owner})
 	return res
 }
 
-func (m *Machine) dropGroup(id GroupID) {
+func (m *Machine) dropGroup(id ShareGroupID) {
 	g := m.groups[id]
 	if g == nil {
 		return
@@ -247,10 +240,12 @@ func (m *Machine) dropGroup(id GroupID) {
 
 // mark sets flags on a share group, unless a listed partition has grown meanwhile.
 func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
-	id, mark := GroupID(d.Uvarint()), Mark(d.Byte())
-	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
-		p := m.parts[PartitionID(d.Uvarint())]
-		if offset := d.Offset(); p != nil && p.Log.End() != offset {
+	var c storepb.Mark
+	decodeCommand(d, &c)
+	id := ShareGroupID(c.ShareGroup)
+	for _, end := range c.Ends {
+		p := m.parts[PartitionID(end.Partition)]
+		if offset := d.ToOffset(end.Offset); p != nil && p.Log.End() != offset {
 			res.Err = ErrNotEmpty
 		}
 	}
@@ -258,9 +253,9 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	if g == nil {
 		res.Err = GroupNotFound(id)
 	}
-	if d.Err == nil && res.Err == nil {
+	if d.Err() == nil && res.Err == nil {
 		m.table.mu.Lock()
-		g.marks |= mark
+		g.marks |= Mark(c.Marks)
 		m.table.mu.Unlock()
 	}
 	return res

@@ -16,11 +16,11 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
-// keyChain is the files that hold the keyed state of a checkpoint: a base, then
+// Chain is the files that hold the KV state of a checkpoint: a base, then
 // deltas, oldest first. No file: there are no keys.
 type Chain []keyfile.Meta
 
-// maxChain is how many files a chain has at most: a start reads them all.
+// MaxChain is how many files a chain has at most: a start reads them all.
 const MaxChain = 64
 
 // full reports whether the next file should be a base. That happens once the deltas are
@@ -63,7 +63,7 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 		return nil, entry.Truncated(err)
 	}
 	if n > MaxChain {
-		return nil, fmt.Errorf("%w: keyed state in %d files", entry.ErrFormat, n)
+		return nil, fmt.Errorf("%w: KV state in %d files", entry.ErrFormat, n)
 	}
 	b := make([]byte, int(n)*chainItem)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -71,13 +71,13 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 	}
 	c := make(Chain, n)
 	for i := range c {
-		d := entry.Decoder{B: b[i*chainItem:][:chainItem]}
+		d := entry.NewDecoder(b[i*chainItem:][:chainItem])
 		kind := keyfile.Kind(d.Byte())
 		index := d.Uint64()
 		size := d.Uint64()
 		c[i] = keyfile.Meta{Kind: kind, Index: index, Size: int64(size), Sum: binary.BigEndian.Uint32(d.B)}
 		if (kind == keyfile.Base) != (i == 0) || kind > keyfile.Delta || c[i].Size < 0 || i > 0 && index <= c[i-1].Index {
-			return nil, fmt.Errorf("%w: chain of keyed state", entry.ErrFormat)
+			return nil, fmt.Errorf("%w: chain of KV state", entry.ErrFormat)
 		}
 	}
 	return c, nil
@@ -104,11 +104,11 @@ func (k *State) Save(index uint64) (Chain, error) {
 		kind = keyfile.Base
 	}
 	if err := k.fs.MkdirAll(k.Dir); err != nil {
-		return nil, fmt.Errorf("store: keyed state: %w", err)
+		return nil, fmt.Errorf("store: KV state: %w", err)
 	}
 	w, err := keyfile.Create(k.fs, k.Dir, kind, index)
 	if err != nil {
-		return nil, fmt.Errorf("store: keyed state: %w", err)
+		return nil, fmt.Errorf("store: KV state: %w", err)
 	}
 	if kind == keyfile.Base {
 		err = k.writeAll(w)
@@ -154,7 +154,7 @@ func (k *State) writeChanged(w *keyfile.Writer) error {
 	return nil
 }
 
-// saved says that the checkpoint at index, with the chain that save returned, is
+// Saved says that the checkpoint at index, with the chain that save returned, is
 // durable.
 func (k *State) Saved(chain Chain, index uint64) {
 	k.Mu.Lock()
@@ -167,14 +167,14 @@ func (k *State) Saved(chain Chain, index uint64) {
 	}
 }
 
-// sweep removes the files that no kept checkpoint names.
+// Sweep removes the files that no kept checkpoint names.
 func (k *State) Sweep(kept []keyfile.Meta) error {
 	names, err := k.fs.List(k.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("store: keyed state: %w", err)
+		return fmt.Errorf("store: KV state: %w", err)
 	}
 	named := make(map[string]bool)
 	for _, m := range kept {
@@ -186,7 +186,7 @@ func (k *State) Sweep(kept []keyfile.Meta) error {
 			continue
 		}
 		if err := k.fs.Remove(path.Join(k.Dir, name)); err != nil {
-			return fmt.Errorf("store: keyed state: %w", err)
+			return fmt.Errorf("store: KV state: %w", err)
 		}
 		removed = true
 	}
@@ -265,7 +265,7 @@ func (k *State) loadSent(chain Chain, rest *bufio.Reader) error {
 		return err
 	}
 	if _, err := rest.ReadByte(); !errors.Is(err, io.EOF) {
-		return errors.Join(fmt.Errorf("%w: bytes after the keyed state", entry.ErrFormat), err)
+		return errors.Join(fmt.Errorf("%w: bytes after the KV state", entry.ErrFormat), err)
 	}
 	return nil
 }

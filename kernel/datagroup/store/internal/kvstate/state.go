@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/storage/codec"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -128,9 +129,9 @@ func (k *State) addToBatch(index uint64, body []byte) error {
 // PurgeTombstones removes tombstones up to index, below which the log is never replayed.
 func (k *State) PurgeTombstones(index uint64) error { return k.DB.PurgeTombstones(k.Prefix, index) }
 
-var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no keyed state"}
+var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no KV state"}
 
-// sum is of all keys, their values, and the indexes that have written them.
+// Sum is of all keys, their values, and the indexes that have written them.
 func (k *State) Sum() uint64 {
 	if k.DB == nil {
 		return 0
@@ -139,7 +140,7 @@ func (k *State) Sum() uint64 {
 	var b []byte
 	err := k.DB.Iterate(k.Prefix, func(key, value []byte, index uint64) error {
 		b = binary.BigEndian.AppendUint64(b[:0], index)
-		b = entry.AppendBytes(entry.AppendBytes(b, key[len(k.Prefix):]), value)
+		b = codec.AppendBytes(codec.AppendBytes(b, key[len(k.Prefix):]), value)
 		_, err := sum.Write(b)
 		return err
 	})
@@ -151,37 +152,37 @@ func (k *State) Sum() uint64 {
 
 func (k *State) clear() error { return k.DB.Clear(k.Prefix) }
 
-// empty makes the state that has no keys, and needs no files.
+// Empty makes the state that has no keys, and needs no files.
 func (k *State) Empty() error {
 	k.complete = true
 	return k.clear()
 }
 
-// keyedWrite is the keyed writes of one entry.
+// Write is the KV writes of one entry.
 type Write struct {
 	Index uint64
 	Puts  [][]byte
 }
 
-// decodePuts decodes the output of putCommand after the kind byte.
+// DecodePuts decodes the output of AppendPuts.
 func DecodePuts(b []byte) ([]kernel.KV, error) {
-	d := entry.Decoder{B: b}
-	n := d.Count(2)
+	d := entry.NewDecoder(b)
+	n := d.CountOf(2)
 	entries := make([]kernel.KV, 0, min(n, 1024))
-	for ; n > 0 && d.Err == nil; n-- {
-		e := kernel.KV{Key: d.Bytes()}
+	for ; n > 0 && d.Err() == nil; n-- {
+		e := kernel.KV{Key: d.Prefixed()}
 		switch d.Byte() {
 		case putDelete:
 		case putValue:
-			e.Value = d.Bytes()
+			e.Value = d.Prefixed()
 		case putDeleteUpTo:
-			e.UpTo = d.Uvarint()
+			e.UpTo = d.Uint()
 		default:
-			d.Fail("mark of a put")
+			d.Fail("unknown KV operation")
 		}
 		entries = append(entries, e)
 	}
-	return entries, d.Err
+	return entries, d.Err()
 }
 
 // The operation byte that follows each key.
@@ -195,10 +196,10 @@ const (
 func AppendPuts(b []byte, entries []kernel.KV) []byte {
 	b = binary.AppendUvarint(b, uint64(len(entries)))
 	for _, e := range entries {
-		b = entry.AppendBytes(b, e.Key)
+		b = codec.AppendBytes(b, e.Key)
 		switch {
 		case e.Value != nil:
-			b = entry.AppendBytes(append(b, putValue), e.Value)
+			b = codec.AppendBytes(append(b, putValue), e.Value)
 		case e.UpTo > 0:
 			b = binary.AppendUvarint(append(b, putDeleteUpTo), e.UpTo)
 		default:

@@ -72,7 +72,7 @@ func (s *SentCheckpoints) Expire(now int64) {
 	}
 }
 
-// any reports whether a checkpoint was sent lately.
+// Any reports whether a checkpoint was sent lately.
 func (s *SentCheckpoints) Any() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

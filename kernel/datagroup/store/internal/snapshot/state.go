@@ -14,12 +14,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/codec"
 	"github.com/trivium-mq/trivium/storage/keyfile"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // Version is the format version of a checkpoint's payload.
-const Version = 8
+const Version = 9
 
 // State is a decoded checkpoint payload, without the KV data.
 type State struct {
@@ -73,7 +74,7 @@ func AppendWindows(b []byte, shards [][]Window) []byte {
 	for _, w := range all {
 		b = binary.AppendUvarint(b, uint64(w.Group))
 		b = binary.AppendUvarint(b, uint64(w.Partition))
-		b = entry.AppendBytes(b, w.Data)
+		b = codec.AppendBytes(b, w.Data)
 	}
 	return b
 }
@@ -86,7 +87,7 @@ func (j *Job) write(w io.Writer, chain kvstate.Chain) error {
 	}
 	tables, log := j.tables.AppendTo(nil), manifest.Append(nil)
 	begin := binary.AppendUvarint(nil, uint64(len(tables)))
-	middle, windows := entry.AppendBytes(nil, log), AppendWindows(nil, j.windows)
+	middle, windows := codec.AppendBytes(nil, log), AppendWindows(nil, j.windows)
 	size := len(begin) + len(tables) + len(middle) + len(windows)
 	begin = append(binary.AppendUvarint([]byte{Version}, uint64(size)), begin...)
 	for _, b := range [][]byte{begin, tables, middle, windows, chain.AppendTo(nil)} {
@@ -122,14 +123,14 @@ func Read(r io.Reader, size int64) (*State, *bufio.Reader, error) {
 
 // Decode decodes the tables, manifest and windows. The result aliases b.
 func Decode(b []byte) (*State, error) {
-	d := entry.Decoder{B: b}
-	state := &State{Tables: d.Bytes()}
-	manifest := d.Bytes()
-	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
-		state.Windows = append(state.Windows, Window{entry.ShareGroupID(d.Uvarint()), entry.PartitionID(d.Uvarint()), d.Bytes()})
+	d := entry.NewDecoder(b)
+	state := &State{Tables: d.Prefixed()}
+	manifest := d.Prefixed()
+	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
+		state.Windows = append(state.Windows, Window{entry.ShareGroupID(d.Uint()), entry.PartitionID(d.Uint()), d.Prefixed()})
 	}
-	if d.Err != nil {
-		return nil, d.Err
+	if d.Err() != nil {
+		return nil, d.Err()
 	}
 	m, rest, err := log.DecodeManifest(manifest)
 	if err == nil && len(rest) > 0 {
