@@ -38,6 +38,7 @@ var allowedImports = []struct {
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
 	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/kafka/coordinator", append([]string{"protocols/kafka", "storage/codec"}, adapterImports...)},
 	{"protocols/admin", append([]string{"protocols/admin", "kernel/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
