@@ -8,18 +8,22 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
+func trafficDesc(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc("trivium_"+name, help, []string{"protocol"}, nil)
+}
+
 // The metrics of traffic. Their names are part of the operator's interface.
 var (
-	descReceived          = desc("messages_received_total", "Messages accepted from publishers.", "protocol")
-	descReceivedB         = desc("messages_received_bytes_total", "Payload of messages accepted from publishers.", "protocol")
-	descDelivered         = desc("messages_delivered_total", "Messages delivered to consumers.", "protocol")
-	descDeliveredB        = desc("messages_delivered_bytes_total", "Payload bytes delivered to consumers.", "protocol")
-	descSettled           = desc("messages_settled_total", "Messages acknowledged, rejected or auto-acknowledged.", "protocol")
-	descCut               = desc("messages_headers_dropped_total", "Messages delivered without their headers because these exceeded the client's size limit.", "protocol")
-	descOpened            = desc("connections_opened_total", "Connections opened.", "protocol")
-	descClosed            = desc("connections_closed_total", "Connections closed.", "protocol")
-	descRefused           = desc("connections_refused_total", "Connections refused.", "protocol")
-	descPermissionDenials = desc("permission_denials_total", "Operations refused because the user lacks a permission.", "protocol")
+	descReceived          = trafficDesc("messages_received_total", "Messages accepted from publishers.")
+	descReceivedB         = trafficDesc("messages_received_bytes_total", "Payload of messages accepted from publishers.")
+	descDelivered         = trafficDesc("messages_delivered_total", "Messages delivered to consumers.")
+	descDeliveredB        = trafficDesc("messages_delivered_bytes_total", "Payload bytes delivered to consumers.")
+	descSettled           = trafficDesc("messages_settled_total", "Messages acknowledged, rejected or auto-acknowledged.")
+	descCut               = trafficDesc("messages_headers_dropped_total", "Messages delivered without their headers because these exceeded the client's size limit.")
+	descOpened            = trafficDesc("connections_opened_total", "Connections opened.")
+	descClosed            = trafficDesc("connections_closed_total", "Connections closed.")
+	descRefused           = trafficDesc("connections_refused_total", "Connections refused.")
+	descPermissionDenials = trafficDesc("permission_denials_total", "Operations refused because the user lacks a permission.")
 
 	trafficDescs = []*prometheus.Desc{descReceived, descReceivedB, descDelivered, descDeliveredB, descSettled, descCut,
 		descOpened, descClosed, descRefused, descPermissionDenials}
