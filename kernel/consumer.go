@@ -53,9 +53,9 @@ type ConsumerOptions struct {
 	// Fetches makes the consumer receive records only through a Fetch, under a lock
 	// timeout. It needs no Receiver and must not be given credit.
 	Fetches bool
-	// Session is the client id when the member belongs to a durable session.
+	// Session is the client id when the consumer belongs to a durable session.
 	Session string
-	// Tag names the member in listings; Channel is the number of its channel
+	// Tag names the consumer in listings; Channel is the number of its channel
 	// there, and Prefetch how many records it may hold (0 = unlimited).
 	Tag      string
 	Channel  int
@@ -97,7 +97,7 @@ type Replay struct {
 // Applies reports whether a consumer of a queue of type t reads the log. r may be nil.
 func (r *Replay) Applies(t QueueType) bool { return r != nil && (t == Stream || r.From.Kind != 0) }
 
-// Delivery is one record handed to a member.
+// Delivery is one record handed to a consumer.
 type Delivery struct {
 	Record      *View // valid during the Deliver call only
 	Partition   int32

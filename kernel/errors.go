@@ -22,12 +22,12 @@ const (
 	CodeNotImplemented             // the argument or operation is not supported
 	CodeTooLarge                   // a record or batch is over the limit
 	CodeCorrupt                    // a batch fails its checks
-	CodeLimit                      // a named limit is reached (queues, members, bytes)
+	CodeLimit                      // a named limit is reached (queues, consumers, bytes)
 	CodeUnavailable                // no leader, starting or stopping; not applied, safe to retry
 	CodeUnknown                    // the outcome is unknown: it may or may not have happened
 	CodeOutOfRange                 // the offset lies outside the log
 	CodeSequenceGap                // the producer's sequence skips ahead
-	CodeFenced                     // the producer, member or session has been replaced by a newer one
+	CodeFenced                     // the producer, consumer or session has been replaced by a newer one
 	CodeDropped                    // the object was deleted while in use
 	CodePressure                   // disk or memory alarm; not applied, retry when the alarm clears
 	CodeTimeout                    // a consumer held a record for longer than its timeout

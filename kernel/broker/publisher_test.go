@@ -64,7 +64,7 @@ func TestQueueType(t *testing.T) {
 		}
 		m, err := c.Join(soon(t), addr, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil || m.Type() != tc.kind {
-			t.Errorf("a member of %s: %v, type %d", tc.name, err, m.Type())
+			t.Errorf("a consumer of %s: %v, type %d", tc.name, err, m.Type())
 		}
 	}
 }

@@ -65,7 +65,7 @@ func TestReplyQueuesAreUnlisted(t *testing.T) {
 	name, _, _ := replyQueue(t, c)
 	after := b.Status.Totals(soon(t))
 	if after.Queues != before.Queues || after.Consumers != before.Consumers {
-		t.Errorf("%d queues and %d members before, %d and %d after", before.Queues, before.Consumers, after.Queues, after.Consumers)
+		t.Errorf("%d queues and %d consumers before, %d and %d after", before.Queues, before.Consumers, after.Queues, after.Consumers)
 	}
 	if _, ok := b.Status.Queue("/", name); ok {
 		t.Error("got a status, want none")

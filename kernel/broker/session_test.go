@@ -357,7 +357,7 @@ func TestSubscribeAll(t *testing.T) {
 		}
 	}
 	if mixed[0].Consumer == mixed[3].Consumer {
-		t.Error("a replaced subscription kept its member")
+		t.Error("a replaced subscription kept its consumer")
 	}
 	detach(s, time.Hour)
 	shut(t, b)

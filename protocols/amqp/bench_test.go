@@ -96,23 +96,23 @@ func BenchmarkPublishConfirm(b *testing.B) {
 	}
 }
 
-// nullMember takes settles and credit.
-type nullMember struct{ settled int64 }
+// nullConsumer takes settles and credit.
+type nullConsumer struct{ settled int64 }
 
-func (m *nullMember) Type() kernel.QueueType { return kernel.Quorum }
+func (m *nullConsumer) Type() kernel.QueueType { return kernel.Quorum }
 
-func (m *nullMember) SetPrefetch(int)                                      {}
-func (m *nullMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
+func (m *nullConsumer) SetPrefetch(int)                                      {}
+func (m *nullConsumer) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
-func (m *nullMember) Credit(int) {}
+func (m *nullConsumer) Credit(int) {}
 
-func (m *nullMember) Commit(context.Context, []kernel.Ack) error { return nil }
-func (m *nullMember) Settle(_ kernel.Outcome, _ int32, first, last int64) {
+func (m *nullConsumer) Commit(context.Context, []kernel.Ack) error { return nil }
+func (m *nullConsumer) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	m.settled += last - first + 1
 }
-func (m *nullMember) Acquire(int, func([]kernel.Delivery, int64)) error { return nil }
-func (m *nullMember) Stop()                                             {}
-func (m *nullMember) Leave()                                            {}
+func (m *nullConsumer) Acquire(int, func([]kernel.Delivery, int64)) error { return nil }
+func (m *nullConsumer) Stop()                                             {}
+func (m *nullConsumer) Leave()                                            {}
 
 // BenchmarkDeliverAck is the front-end's part of a delivery of 100 bytes in
 // batches of 64, each acked by itself.
@@ -120,7 +120,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 	const batch = 64
 	c := benchConn(&loop{})
 	ch := &channel{c: c, id: 1, consumers: map[string]*consumer{}}
-	m := &nullMember{}
+	m := &nullConsumer{}
 	k := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", m: m, prefetch: 1000, avgBytes: 200, credit: 1 << 40, started: true}
 	ch.consumers[k.tag] = k
 	deliveries := make([]kernel.Delivery, batch)

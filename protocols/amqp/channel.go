@@ -100,16 +100,16 @@ func (ch *channel) release() {
 	}
 	o := ch.c.out
 	o.mu.Lock()
-	var members []member
+	var leaving []kernelConsumer
 	for tag, k := range ch.consumers {
 		k.stop()
-		members = append(members, k.m)
+		leaving = append(leaving, k.m)
 		delete(ch.consumers, tag)
 	}
 	for _, k := range ch.getters {
-		members = append(members, k.m)
+		leaving = append(leaving, k.m)
 	}
-	oldest := make(map[member]int64) // lowest unacknowledged offset
+	oldest := make(map[kernelConsumer]int64) // lowest unacknowledged offset
 	for e := range ch.unacked.all() {
 		if offset, ok := oldest[e.consumer.m]; !ok || e.offset < offset {
 			oldest[e.consumer.m] = e.offset
@@ -117,15 +117,15 @@ func (ch *channel) release() {
 		// Include cancelled consumers that still have unacked deliveries.
 		if k := e.consumer; k.cancelled && !k.left {
 			k.left = true
-			members = append(members, k.m)
+			leaving = append(leaving, k.m)
 		}
 	}
 	ch.unacked.reset()
 	ch.getters = nil
 	o.mu.Unlock()
-	// Each member requeues its deliveries as it leaves, so the oldest go first.
-	slices.SortFunc(members, func(a, b member) int { return cmp.Compare(oldest[a], oldest[b]) })
-	for _, m := range members {
+	// Each consumer requeues its deliveries as it leaves, so the oldest go first.
+	slices.SortFunc(leaving, func(a, b kernelConsumer) int { return cmp.Compare(oldest[a], oldest[b]) })
+	for _, m := range leaving {
 		m.Leave()
 	}
 	if ch.confirms != nil {

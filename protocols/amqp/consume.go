@@ -17,7 +17,7 @@ const (
 	assumedBytes = 64 << 10 // initial message size estimate
 )
 
-// consumer is a member of a share group, created by basic.consume or basic.get. It
+// consumer reads a share group, created by basic.consume or basic.get. It
 // implements kernel.Consumer.
 type consumer struct {
 	ch     *channel
@@ -25,7 +25,7 @@ type consumer struct {
 	topic  string // name of the topic it reads
 	noAck  bool
 	replay bool // reads the log; see stream.go
-	m      member
+	m      kernelConsumer
 
 	// Owned by the reader: a run of settled offsets not yet passed to the kernel.
 	runOutcome   kernel.Outcome
@@ -50,7 +50,7 @@ type consumer struct {
 	stopped     bool // nothing more is delivered
 	cancelled   bool // leaves the group once held is 0
 	left        bool // Leave was called
-	ended       bool // the kernel has ended the membership
+	ended       bool // the kernel has ended the consumer
 }
 
 // stop ends deliveries to the consumer. The caller holds out.mu.

@@ -38,17 +38,17 @@ type fakeNode struct {
 }
 
 type fakeQueue struct {
-	name    string
-	spec    topology.QueueSpec
-	node    *fakeNode
-	batches [][]byte // of one record each
-	ready   []int64  // offsets, lowest first
-	failed  map[int64]int32
-	members []*fakeMember
-	turn    int
+	name      string
+	spec      topology.QueueSpec
+	node      *fakeNode
+	batches   [][]byte // of one record each
+	ready     []int64  // offsets, lowest first
+	failed    map[int64]int32
+	consumers []*fakeConsumer
+	turn      int
 }
 
-type fakeMember struct {
+type fakeConsumer struct {
 	q      *fakeQueue
 	opt    kernel.ConsumerOptions
 	to     kernel.Receiver
@@ -98,13 +98,13 @@ func (n *fakeNode) Connect(_ kernel.Identity, _ kernel.ConnectionInfo, end func(
 }
 
 type fakeClient struct {
-	client  // nil: unimplemented methods panic
-	n       *fakeNode
-	members []*fakeMember
+	client    // nil: unimplemented methods panic
+	n         *fakeNode
+	consumers []*fakeConsumer
 }
 
 func (l *fakeClient) Close() {
-	for _, m := range l.members {
+	for _, m := range l.consumers {
 		m.Leave()
 	}
 }
@@ -182,7 +182,7 @@ func (l *fakeClient) Queue(name string) (topology.QueueInfo, error) {
 	if err != nil {
 		return topology.QueueInfo{}, err
 	}
-	return topology.QueueInfo{Name: name, Ready: int64(len(q.ready)), Consumers: len(q.members)}, nil
+	return topology.QueueInfo{Name: name, Ready: int64(len(q.ready)), Consumers: len(q.consumers)}, nil
 }
 
 func (l *fakeClient) DeleteQueue(_ context.Context, name string, _, _ bool) (int64, error) {
@@ -193,7 +193,7 @@ func (l *fakeClient) DeleteQueue(_ context.Context, name string, _, _ bool) (int
 	if q == nil {
 		return 0, nil
 	}
-	for _, m := range q.members {
+	for _, m := range q.consumers {
 		m.to.Ended(kernel.Errorf(kernel.CodeDropped, "queue", name, ""))
 	}
 	return int64(len(q.ready)), nil
@@ -233,18 +233,18 @@ func (l *fakeClient) Address(name string) (kernel.ShareGroupAddress, error) {
 	return kernel.QueueAddress("/", name), nil
 }
 
-func (l *fakeClient) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
+func (l *fakeClient) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(addr.Topic)
 	if err != nil {
 		return nil, err
 	}
-	m := &fakeMember{q: q, opt: opt, to: to, holds: map[int64]bool{}}
+	m := &fakeConsumer{q: q, opt: opt, to: to, holds: map[int64]bool{}}
 	if !opt.Pull {
-		q.members = append(q.members, m)
+		q.consumers = append(q.consumers, m)
 	}
-	l.members = append(l.members, m)
+	l.consumers = append(l.consumers, m)
 	return m, nil
 }
 
@@ -329,11 +329,11 @@ func (q *fakeQueue) append(r *kernel.Record) {
 	q.pump()
 }
 
-// pump delivers to the members round-robin. The caller holds the node's mutex.
+// pump delivers to the consumers round-robin. The caller holds the node's mutex.
 func (q *fakeQueue) pump() {
-	for tried := 0; tried < len(q.members) && len(q.ready) > 0; {
+	for tried := 0; tried < len(q.consumers) && len(q.ready) > 0; {
 		q.turn++
-		m := q.members[q.turn%len(q.members)]
+		m := q.consumers[q.turn%len(q.consumers)]
 		m.credit -= int(m.back.Swap(0))
 		if m.credit <= 0 {
 			tried++
@@ -352,7 +352,7 @@ func (q *fakeQueue) pump() {
 }
 
 // hand takes the first ready record.
-func (m *fakeMember) hand() []kernel.Delivery {
+func (m *fakeConsumer) hand() []kernel.Delivery {
 	q := m.q
 	at := q.ready[0]
 	q.ready = q.ready[1:]
@@ -366,20 +366,20 @@ func (m *fakeMember) hand() []kernel.Delivery {
 	return m.one[:]
 }
 
-func (m *fakeMember) Type() kernel.QueueType { return kernel.Classic }
+func (m *fakeConsumer) Type() kernel.QueueType { return kernel.Classic }
 
-func (m *fakeMember) Commit(_ context.Context, acks []kernel.Ack) error {
+func (m *fakeConsumer) Commit(_ context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
 	}
 	return nil
 }
 
-func (m *fakeMember) SetPrefetch(int) {}
+func (m *fakeConsumer) SetPrefetch(int) {}
 
-func (m *fakeMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
+func (m *fakeConsumer) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
-func (m *fakeMember) Credit(n int) {
+func (m *fakeConsumer) Credit(n int) {
 	if n < 0 { // perhaps within Deliver
 		m.back.Add(int64(-n))
 		return
@@ -392,7 +392,7 @@ func (m *fakeMember) Credit(n int) {
 	}
 }
 
-func (m *fakeMember) Settle(o kernel.Outcome, _ int32, first, last int64) {
+func (m *fakeConsumer) Settle(o kernel.Outcome, _ int32, first, last int64) {
 	m.q.node.mu.Lock()
 	defer m.q.node.mu.Unlock()
 	m.q.node.settles++
@@ -415,7 +415,7 @@ func (q *fakeQueue) giveBack(at int64) {
 	q.ready = slices.Insert(q.ready, i, at)
 }
 
-func (m *fakeMember) Acquire(max int, fn func([]kernel.Delivery, int64)) error {
+func (m *fakeConsumer) Acquire(max int, fn func([]kernel.Delivery, int64)) error {
 	m.q.node.mu.Lock()
 	defer m.q.node.mu.Unlock()
 	if m.q.node.queues[m.q.name] != m.q {
@@ -436,17 +436,17 @@ func (m *fakeMember) Acquire(max int, fn func([]kernel.Delivery, int64)) error {
 	return nil
 }
 
-func (m *fakeMember) Stop() {
+func (m *fakeConsumer) Stop() {
 	m.q.node.mu.Lock()
 	defer m.q.node.mu.Unlock()
 	m.over = true
-	m.q.members = slices.DeleteFunc(m.q.members, func(o *fakeMember) bool { return o == m })
-	if m.q.spec.AutoDelete && len(m.q.members) == 0 && !m.opt.Pull {
+	m.q.consumers = slices.DeleteFunc(m.q.consumers, func(o *fakeConsumer) bool { return o == m })
+	if m.q.spec.AutoDelete && len(m.q.consumers) == 0 && !m.opt.Pull {
 		delete(m.q.node.queues, m.q.name)
 	}
 }
 
-func (m *fakeMember) Leave() {
+func (m *fakeConsumer) Leave() {
 	m.Stop()
 	m.q.node.mu.Lock()
 	defer m.q.node.mu.Unlock()

@@ -8,13 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// getterKey identifies the share group member that serves basic.get on a queue.
+// getterKey identifies the consumer that serves basic.get on a queue.
 type getterKey struct {
 	queue string
 	noAck bool
 }
 
-// maxGetters is the number of such members that a channel caches.
+// maxGetters is the number of such consumers that a channel caches.
 const maxGetters = 32
 
 func (ch *channel) onGet(m *wire.BasicGet) error {
@@ -126,7 +126,7 @@ func (k *consumer) sendGetOk(batch []kernel.Delivery, ready int64) bool {
 	return true
 }
 
-// getter returns the member that serves basic.get, joining the group if needed.
+// getter returns the consumer that serves basic.get, joining the group if needed.
 func (ch *channel) getter(key getterKey) (*consumer, error) {
 	if k := ch.getters[key]; k != nil {
 		ch.c.out.mu.Lock()
@@ -149,7 +149,7 @@ func (ch *channel) getter(key getterKey) (*consumer, error) {
 	return k, nil
 }
 
-// dropGetter removes a cached member. It leaves the group once its deliveries are
+// dropGetter removes a cached consumer. It leaves the group once its deliveries are
 // settled.
 func (ch *channel) dropGetter(key getterKey) {
 	k := ch.getters[key]
@@ -162,7 +162,7 @@ func (ch *channel) dropGetter(key getterKey) {
 	}
 }
 
-// evictGetter drops an arbitrary member if the cache is full.
+// evictGetter drops an arbitrary consumer if the cache is full.
 func (ch *channel) evictGetter() {
 	if len(ch.getters) < maxGetters {
 		return

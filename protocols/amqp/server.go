@@ -178,13 +178,13 @@ type client interface {
 	Unbind(ctx context.Context, b kernel.Binding) error
 
 	Address(name string) (kernel.ShareGroupAddress, error)
-	Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error)
+	Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error)
 	Publisher(done kernel.Completion) publisher
 	CheckDestinations(list []kernel.Destination) error
 }
 
-// member is the part of consume.Consumer that a channel uses.
-type member interface {
+// kernelConsumer is the part of consume.Consumer that a channel uses.
+type kernelConsumer interface {
 	Type() kernel.QueueType
 	Credit(n int)
 	SetPrefetch(n int)
@@ -218,7 +218,7 @@ func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, e
 // brokerClient adapts a broker connection to client.
 type brokerClient struct{ *broker.Conn }
 
-func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
+func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error) {
 	m, err := c.Conn.Join(ctx, addr, opt, to)
 	if err != nil {
 		return nil, err

@@ -158,19 +158,19 @@ func TestWindowIsShared(t *testing.T) {
 func TestFullWindowRevokesCredit(t *testing.T) {
 	r := newRig(t, Limits{})
 	p := r.durable("a", 1)
-	var members []*fakeConsumer
+	var consumers []*fakeConsumer
 	for i := range 3 {
 		name := fmt.Sprint("t", i)
 		p.subscribe(wire.Filter{Name: name, QoS: 1})
 		m := r.consumer("a", name)
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
-		members = append(members, m)
+		consumers = append(consumers, m)
 	}
 	for round := range 3 {
-		m := members[round]
+		m := consumers[round]
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 		m.deliver(t, int64(round), false, rec("t", "x", "mq.qos", "1"))
-		for _, m := range members {
+		for _, m := range consumers {
 			m.wait(t, "credit is taken back", func() bool { return m.credit == 0 })
 		}
 		p.puback(p.wantMessage(), wire.Success)

@@ -47,7 +47,7 @@ type queued struct {
 type window struct {
 	quota       int
 	inFlight    int                    // slots taken
-	credit      int                    // granted to QoS 1 members, not delivered yet
+	credit      int                    // granted to QoS 1 consumers, not delivered yet
 	subscribers int                    // consumers with QoS 1 or 2
 	slots       []slot                 // power of two, indexed by identifier
 	last        uint16                 // last packet ID assigned

@@ -221,7 +221,7 @@ type prefetchState struct {
 	canceled  int                    // deliveries canceled by withdrawn credit
 }
 
-// Wake implements kernel.PoolMember.
+// Wake implements kernel.PrefetchWaiter.
 func (m *Consumer) Wake() {
 	m.mu.Lock()
 	enlist := !m.queued
