@@ -45,16 +45,16 @@ type Broker struct {
 	View           *metacache.View
 	Controller     *controller.Client
 	Groups         *datagroup.Client
+	Host           *leader.Host
 	Topology       *topology.Service
+	Transient      *transient.Service
 	Publish        *publish.Service
 	Retained       *retained.Service
 	Sessions       *session.Service
 	ConsumerGroups *consumergroup.Service
 	Status         *status.Service
 
-	host      *leader.Host
-	transient *transient.Service
-	traffic   *kernel.Traffic
+	traffic *kernel.Traffic
 
 	cfg      Config
 	settings Settings
@@ -89,7 +89,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.traffic = kernel.NewTraffic(discards)
 	limits := cfg.Limits.Store
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
-	b.host = leader.NewHost(leader.Config{
+	b.Host = leader.NewHost(leader.Config{
 		View: b.View, Discards: discards, Logger: b.log, Now: cfg.Now,
 		Barrier: func(ctx context.Context) (uint64, error) {
 			res, err := b.Controller.Do(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
@@ -102,7 +102,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
 		OnFailure: b.fail, OnCatalog: b.View.Apply,
-		OnLead: b.host.Lead, OnYield: b.host.Yield, OnDeadLetters: b.host.DeadLetters, OnKV: b.host.Written, OnCorruption: b.host.Scrubbed,
+		OnLead: b.Host.Lead, OnYield: b.Host.Yield, OnDeadLetters: b.Host.DeadLetters, OnKV: b.Host.Written, OnCorruption: b.Host.Scrubbed,
 	})
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.workers.Go(b.bootstrap)
 	b.workers.Go(b.watch)
 	if r := cfg.Registerer; r != nil {
-		if err := errors.Join(r.Register(b.Status), r.Register(b.host)); err != nil {
+		if err := errors.Join(r.Register(b.Status), r.Register(b.Host)); err != nil {
 			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
 		}
 	}
@@ -136,32 +136,32 @@ func (b *Broker) startServices() {
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
 	})
-	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.host, Members: cfg.GroupMembers, Logger: b.log})
+	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Logger: b.log})
 	b.Topology = topology.New(topology.Config{
-		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
+		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
 		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
 		AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
-	b.transient = transient.New(transient.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
+	b.Transient = transient.New(transient.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
 	b.Retained = retained.New(retained.Config{
-		Router: router, View: b.View, Controller: b.Controller, Host: b.host,
+		Router: router, View: b.View, Controller: b.Controller, Host: b.Host,
 		Limits: cfg.Limits.Retained, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Publish = publish.New(publish.Config{
-		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.host, Topology: b.Topology, Transient: b.transient, Alarms: n.Alarms,
+		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
 		Tables: cfg.Tables, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Sessions = session.New(session.Config{
-		Router: router, View: b.View, Controller: b.Controller, Host: b.host, Topology: b.Topology, Publish: b.Publish, Transient: b.transient,
+		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Transient: b.Transient,
 		Retained: b.Retained, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Status = status.New(status.Config{
-		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
+		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
 		Traffic: b.traffic, Clients: &b.clients,
 	})
-	b.host.Start(router, b.Groups)
+	b.Host.Start(router, b.Groups)
 	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
-		b.host.OpenProcess(ctx, id, n.VolatileConfig(id))
+		b.Host.OpenProcess(ctx, id, n.VolatileConfig(id))
 	})
 	b.Controller.OnLease(b.onLease)
 }
@@ -222,7 +222,7 @@ func (b *Broker) onLease(held bool) {
 // exclusive queues and session attachments no longer exist.
 func (b *Broker) onEnded(id kernel.ProcessID) {
 	reason := kernel.Errorf(kernel.CodeUnavailable, "", "", "the node was unreachable for too long; reconnect")
-	for _, c := range b.clients.list() {
+	for _, c := range b.Connections() {
 		if c.ID().Process() != id {
 			c.askToEnd(reason)
 		}
@@ -266,7 +266,7 @@ func (b *Broker) watch() {
 		case <-b.ctx.Done():
 			return
 		case <-b.Node.Alarms.Changed():
-			for _, c := range b.clients.list() {
+			for _, c := range b.Connections() {
 				if fn := c.onAlarm.Load(); fn != nil {
 					(*fn)()
 				}
@@ -274,7 +274,7 @@ func (b *Broker) watch() {
 		case <-b.catalogChanged:
 			if now := b.View.Directory(); now != directory {
 				directory = now
-				for _, c := range b.clients.list() {
+				for _, c := range b.Connections() {
 					c.reauthorize()
 				}
 			}
@@ -286,7 +286,7 @@ func (b *Broker) watch() {
 func (b *Broker) fail(err error) {
 	b.failOnce.Do(func() {
 		close(b.failed)
-		for _, c := range b.clients.list() {
+		for _, c := range b.Connections() {
 			c.askToEnd(node.FailedError(err))
 		}
 	})
@@ -378,6 +378,9 @@ func (b *Broker) GuestAccess() (defaultPassword, anonymous bool) {
 	return defaultPassword, hasPermissions && b.settings.Anonymous && b.settings.AnonymousUser == ""
 }
 
+// Connections returns the open connections of this node.
+func (b *Broker) Connections() []*Conn { return b.clients.list() }
+
 // Drain refuses new connections and ends the logins that wait for a quorum.
 func (b *Broker) Drain() { b.clients.refuse() }
 
@@ -395,7 +398,7 @@ const leaveTimeout = 2 * time.Second
 // auto-delete queues go at once. It waits for at most leaveTimeout.
 func (b *Broker) closeClients() {
 	var closing sync.WaitGroup
-	for _, c := range b.clients.list() {
+	for _, c := range b.Connections() {
 		closing.Go(c.Close)
 	}
 	closed := make(chan struct{})
@@ -411,7 +414,7 @@ func (b *Broker) closeClients() {
 
 func (b *Broker) close(ctx context.Context) error {
 	b.Drain()
-	conns := b.clients.list()
+	conns := b.Connections()
 	for _, c := range conns {
 		c.askToEnd(node.StoppingError())
 	}
@@ -436,17 +439,17 @@ func (b *Broker) close(ctx context.Context) error {
 	b.ConsumerGroups.Close()
 	b.Publish.Close()
 	b.Retained.Close()
-	b.transient.Close()
+	b.Transient.Close()
 	b.Topology.Close()
 	b.Groups.Close()
-	b.host.Close()
-	for _, c := range b.clients.list() {
+	b.Host.Close()
+	for _, c := range b.Connections() {
 		c.Close()
 	}
 	b.workers.Wait()
 	if b.cfg.Registerer != nil {
 		b.cfg.Registerer.Unregister(b.Status)
-		b.cfg.Registerer.Unregister(b.host)
+		b.cfg.Registerer.Unregister(b.Host)
 	}
 	return b.Node.Close()
 }

@@ -58,7 +58,7 @@ func (b *Broker) Proxy(id kernel.Identity, info kernel.ConnectionInfo) (*Conn, e
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.host)}, nil
+	return &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host)}, nil
 }
 
 func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error), operator bool) (*Conn, error) {
@@ -71,7 +71,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.host), since: b.cfg.Now(), ended: end, done: make(chan struct{})}
+	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host), since: b.cfg.Now(), ended: end, done: make(chan struct{})}
 	if err := b.clients.add(c); err != nil {
 		return nil, err
 	}
@@ -89,6 +89,9 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	}
 	return c, nil
 }
+
+// Broker returns the broker that serves the connection.
+func (c *Conn) Broker() *Broker { return c.b }
 
 // askToEnd tells the adapter, once, that the node wants the connection closed.
 func (c *Conn) askToEnd(reason error) {

@@ -1,6 +1,7 @@
-package broker
+package broker_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +11,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/users"
@@ -20,7 +24,7 @@ import (
 )
 
 // snapshot lists all durable state of a node.
-func snapshot(t *testing.T, b *Broker) string {
+func snapshot(t *testing.T, b *broker.Broker) string {
 	t.Helper()
 	var lines []string
 	add := func(kind string, v any) { lines = append(lines, fmt.Sprintf("%s %+v", kind, v)) }
@@ -44,8 +48,8 @@ func snapshot(t *testing.T, b *Broker) string {
 		tenant.Table().AllBindings(func(bd kernel.Binding) { add("binding", bd) })
 	}
 	location := kernel.Location{Group: 1}
-	_, err := b.Groups.Ops(location).Sync(soon(t), &datagrouppb.SyncRequest{Revision: b.View.Revision()})
-	must(t, err)
+	_, err := b.Groups.Ops(location).Sync(brokertest.Soon(t), &datagrouppb.SyncRequest{Revision: b.View.Revision()})
+	brokertest.Must(t, err)
 	store, _ := b.Node.Replica(location.Group)
 	for _, g := range store.Groups() {
 		limits, _ := store.Limits(g.ID)
@@ -55,7 +59,7 @@ func snapshot(t *testing.T, b *Broker) string {
 	for _, name := range store.Sessions() {
 		add("numbers", fmt.Sprintf("%q %v", name, store.QoS2Deliveries(name)))
 	}
-	must(t, store.Iterate(nil, func(key, value []byte) error {
+	brokertest.Must(t, store.Iterate(nil, func(key, value []byte) error {
 		if len(value) > 0 {
 			add("keyed", fmt.Sprintf("%q %q", key, value))
 		}
@@ -66,53 +70,53 @@ func snapshot(t *testing.T, b *Broker) string {
 }
 
 // fillAll creates one object of every durable kind.
-func fillAll(t *testing.T, b *Broker) {
+func fillAll(t *testing.T, b *broker.Broker) {
 	t.Helper()
 	password := "pw"
-	must(t, b.Topology.PutTenant(soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
-	must(t, b.PutUser(soon(t), users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
-	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "u", Configure: ".*", Write: "w.*", Read: ""}))
-	must(t, b.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "two", User: "u", Exchange: "amq.topic", Write: "a", Read: "b"}))
-	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}))
+	brokertest.Must(t, b.Topology.PutTenant(brokertest.Soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
+	brokertest.Must(t, b.PutUser(brokertest.Soon(t), users.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
+	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "two", User: "u", Configure: ".*", Write: "w.*", Read: ""}))
+	brokertest.Must(t, b.PutTopicPermission(brokertest.Soon(t), kernel.TopicPermission{Tenant: "two", User: "u", Exchange: "amq.topic", Write: "a", Read: "b"}))
+	brokertest.Must(t, b.PutPermission(brokertest.Soon(t), kernel.Permission{Tenant: "two", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}))
 	other, err := b.Connect(kernel.Identity{User: "guest", Tenant: "two"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
-	must(t, err)
-	for _, c := range []*Conn{connect(t, b), other} {
+	brokertest.Must(t, err)
+	for _, c := range []*broker.Conn{brokertest.Connect(t, b), other} {
 		fillTenant(t, c)
 		c.Close() // starts the will delay
 	}
 }
 
-func fillTenant(t *testing.T, c *Conn) {
+func fillTenant(t *testing.T, c *broker.Conn) {
 	t.Helper()
-	must(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "h", Type: kernel.Headers, Durable: true,
+	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "h", Type: kernel.Headers, Durable: true,
 		Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: "amq.fanout"}}}))
-	must(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "hash", Type: kernel.ConsistentHash, Durable: true}))
-	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Arguments: []kernel.Argument{
+	brokertest.Must(t, c.DeclareExchange(brokertest.Soon(t), kernel.Exchange{Name: "hash", Type: kernel.ConsistentHash, Durable: true}))
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Arguments: []kernel.Argument{
 		{Name: "x-dead-letter-exchange", Value: "h"}, {Name: "x-max-length", Value: int64(100)}, {Name: "x-message-ttl", Value: int64(1e9)}}})
-	must(t, c.Bind(soon(t), kernel.Binding{Exchange: "h", Queue: "q", Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}}}))
-	must(t, c.Bind(soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "hash", Key: "k", ToExchange: true}))
-	bind(t, c, "hash", "q", "1")
-	s, _, err := c.AttachSession(soon(t), session.Request{
+	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "h", Queue: "q", Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}}}))
+	brokertest.Must(t, c.Bind(brokertest.Soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "hash", Key: "k", ToExchange: true}))
+	brokertest.Bind(t, c, "hash", "q", "1")
+	s, _, err := c.AttachSession(brokertest.Soon(t), session.Request{
 		ClientID: "client", Clean: true, Expiry: 1000 * time.Hour,
 		Will: &kernel.Will{Topic: "w", Delay: 1000 * time.Hour, Record: kernel.Record{Key: []byte("w"), Value: []byte("will")}},
 	}, nil)
-	must(t, err)
-	subscribeTo(t, s, "s/#", 2)
-	p := publisher(t, c)
-	p.exchange("amq.direct", "k", "by two exchanges")
-	p.once(s, 7, "s/1", "once")
-	p.once(s, 8, "s/2", "once")
-	p.release(s, 8)
-	must(t, p.retains("r/1", "retained"))
-	must(t, c.CommitOffsets(epochOf(t, c), "g", nil))
+	brokertest.Must(t, err)
+	brokertest.Subscribe(t, s, "s/#", 2)
+	p := brokertest.NewPublisher(t, c)
+	p.ToExchange("amq.direct", "k", "by two exchanges")
+	p.QoS2(s, 7, "s/1", "once")
+	p.QoS2(s, 8, "s/2", "once")
+	p.Release(s, 8)
+	brokertest.Must(t, p.Retain("r/1", "retained"))
+	brokertest.Must(t, c.CommitOffsets(brokertest.EpochOf(t, c), "g", nil))
 }
 
 // TestAllStateSurvivesRestart checks that all durable state survives repeated shutdowns
 // and power losses.
 func TestAllStateSurvivesRestart(t *testing.T) {
 	fs := vfstest.NewMem()
-	at := func(fs vfs.FS) func(*Config) { return func(c *Config) { c.FS = fs } }
-	b := open(t, "/node", at(fs))
+	at := func(fs vfs.FS) func(*broker.Config) { return func(c *broker.Config) { c.FS = fs } }
+	b := brokertest.Open(t, "/node", at(fs))
 	fillAll(t, b)
 	want := snapshot(t, b)
 	for _, part := range []string{"user {Name:u", "numbers", "exchange {", "retained", "will", "ToExchange:true"} {
@@ -121,21 +125,21 @@ func TestAllStateSurvivesRestart(t *testing.T) {
 		}
 	}
 	killed := fs.CrashClone(nil)
-	shut(t, b)
+	brokertest.Close(t, b)
 	for name, fs := range map[string]*vfstest.MemFS{"stopped": fs, "killed": killed} {
 		for round := range 3 {
-			b := open(t, "/node", at(fs))
+			b := brokertest.Open(t, "/node", at(fs))
 			if got := snapshot(t, b); got != want {
 				t.Errorf("%s, start %d:%s", name, round, difference(want, got))
 			}
 			if round == 2 { // the packet IDs are visible only to an attachment
-				c := connect(t, b)
-				s, _ := sessionOf(t, c, "client", false, time.Hour)
-				if unknown := publisher(t, c).release(s, 7, 8); !slices.Equal(unknown, []uint16{8}) {
+				c := brokertest.Connect(t, b)
+				s, _ := brokertest.AttachSession(t, c, "client", false, time.Hour)
+				if unknown := brokertest.NewPublisher(t, c).Release(s, 7, 8); !slices.Equal(unknown, []uint16{8}) {
 					t.Errorf("%s: unknown packet IDs = %v, want [8]", name, unknown)
 				}
 			}
-			shut(t, b)
+			brokertest.Close(t, b)
 		}
 	}
 }
@@ -161,9 +165,9 @@ func difference(want, got string) string {
 // tenant intact or fully deleted, and that the delete can be repeated.
 func TestTenantDeleteIsAtomic(t *testing.T) {
 	disk := vfstest.NewMem()
-	b := open(t, "/node", func(c *Config) { c.FS = disk })
+	b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = disk })
 	fillAll(t, b)
-	shut(t, b)
+	brokertest.Close(t, b)
 	there := 0
 	for after, crashed := 0, true; crashed; after++ {
 		var left atomic.Pointer[vfstest.MemFS]
@@ -175,24 +179,24 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 				left.Store(work.CrashClone(nil))
 			}
 		}})
-		b := open(t, "/node", func(c *Config) { c.FS = fault })
+		b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = fault })
 		armed.Store(true)
-		must(t, b.Topology.DropTenant(soon(t), "two"))
+		brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "two"))
 		armed.Store(false)
-		shut(t, b)
+		brokertest.Close(t, b)
 		crashed = left.Load() != nil
 		if !crashed {
 			break
 		}
-		b = open(t, "/node", func(c *Config) { c.FS = left.Load() })
+		b = brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = left.Load() })
 		if b.HasTenant("two") {
 			there++
-			must(t, b.Topology.DropTenant(soon(t), "two"))
+			brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "two"))
 		}
-		until(t, fmt.Sprintf("the tenant's state is gone after a crash at operation %d", after), func() bool {
+		brokertest.Until(t, fmt.Sprintf("the tenant's state is gone after a crash at operation %d", after), func() bool {
 			return !strings.Contains(snapshot(t, b), "two")
 		})
-		shut(t, b)
+		brokertest.Close(t, b)
 	}
 	if there == 0 {
 		t.Error("no crash happened before the delete took effect")
@@ -202,20 +206,20 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 // TestCrashDuringChange checks that a client can repeat a change successfully after a
 // power loss before any of its syncs.
 func TestCrashDuringChange(t *testing.T) {
-	topic := func(t *testing.T, c *Conn) {
-		if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	topic := func(t *testing.T, c *broker.Conn) {
+		if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 			t.Fatal(err)
 		}
-		publisher(t, c).topic("q", "1")
+		brokertest.NewPublisher(t, c).ToTopic("q", "1")
 	}
-	queue := func(t *testing.T, c *Conn) {
-		declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
-		declare(t, c, topology.QueueSpec{Name: "$share/other/q", Durable: true})
-		bind(t, c, "amq.direct", "q", "k")
-		publisher(t, c).exchange("amq.direct", "k", "1")
+	queue := func(t *testing.T, c *broker.Conn) {
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/other/q", Durable: true})
+		brokertest.Bind(t, c, "amq.direct", "q", "k")
+		brokertest.NewPublisher(t, c).ToExchange("amq.direct", "k", "1")
 	}
-	ready := func(want int64) func(t *testing.T, c *Conn) {
-		return func(t *testing.T, c *Conn) {
+	ready := func(want int64) func(t *testing.T, c *broker.Conn) {
+		return func(t *testing.T, c *broker.Conn) {
 			if info, err := c.Queue("q"); err != nil || info.Ready != want {
 				t.Errorf("%+v, %v", info, err)
 			}
@@ -223,44 +227,52 @@ func TestCrashDuringChange(t *testing.T) {
 	}
 	for _, tt := range []struct {
 		name          string
-		before        func(t *testing.T, c *Conn)
-		change, check func(t *testing.T, c *Conn)
+		before        func(t *testing.T, c *broker.Conn)
+		change, check func(t *testing.T, c *broker.Conn)
 	}{
-		{name: "declare", change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(0)},
-		{name: "adopt", before: topic, change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
-		{name: "adopt a subscription's", before: func(t *testing.T, c *Conn) {
-			s, _ := sessionOf(t, c, "client", true, kernel.SessionForever)
-			subscribeTo(t, s, "$share/q/q", 1)
-			publisher(t, c).topic("q", "1")
+		{name: "declare", change: func(t *testing.T, c *broker.Conn) {
+			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+		}, check: ready(0)},
+		{name: "adopt", before: topic, change: func(t *testing.T, c *broker.Conn) {
+			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+		}, check: ready(1)},
+		{name: "adopt a subscription's", before: func(t *testing.T, c *broker.Conn) {
+			s, _ := brokertest.AttachSession(t, c, "client", true, kernel.SessionForever)
+			brokertest.Subscribe(t, s, "$share/q/q", 1)
+			brokertest.NewPublisher(t, c).ToTopic("q", "1")
 			s.Close()
-		}, change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
-		{name: "adopt a provisional", before: func(t *testing.T, c *Conn) { publisher(t, c).exchange("", "q", "1") },
-			change: func(t *testing.T, c *Conn) { declare(t, c, topology.QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
-		{name: "bind", before: queue, change: func(t *testing.T, c *Conn) { bind(t, c, "amq.fanout", "q", "") }, check: func(t *testing.T, c *Conn) {
-			publisher(t, c).exchange("amq.fanout", "", "2")
+		}, change: func(t *testing.T, c *broker.Conn) {
+			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+		}, check: ready(1)},
+		{name: "adopt a provisional", before: func(t *testing.T, c *broker.Conn) { brokertest.NewPublisher(t, c).ToExchange("", "q", "1") },
+			change: func(t *testing.T, c *broker.Conn) {
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+			}, check: ready(1)},
+		{name: "bind", before: queue, change: func(t *testing.T, c *broker.Conn) { brokertest.Bind(t, c, "amq.fanout", "q", "") }, check: func(t *testing.T, c *broker.Conn) {
+			brokertest.NewPublisher(t, c).ToExchange("amq.fanout", "", "2")
 			ready(2)(t, c)
 		}},
-		{name: "delete", before: queue, change: func(t *testing.T, c *Conn) {
-			if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
+		{name: "delete", before: queue, change: func(t *testing.T, c *broker.Conn) {
+			if _, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
-		}, check: func(t *testing.T, c *Conn) {
+		}, check: func(t *testing.T, c *broker.Conn) {
 			_, err := c.Queue("q")
-			wantCode(t, err, kernel.CodeNotFound)
+			brokertest.WantCode(t, err, kernel.CodeNotFound)
 			if info, err := c.Queue("$share/other/q"); err != nil || info.Ready != 1 {
 				t.Errorf("%+v, %v", info, err)
 			}
-			if n := publisher(t, c).exchange("amq.direct", "k", "2"); n != 0 {
+			if n := brokertest.NewPublisher(t, c).ToExchange("amq.direct", "k", "2"); n != 0 {
 				t.Errorf("the binding matches %d", n)
 			}
-			declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			disk := vfstest.NewMem()
 			fault := vfstest.NewFault(disk)
-			b := open(t, "/node", func(c *Config) { c.FS = fault })
-			c := connect(t, b)
+			b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = fault })
+			c := brokertest.Connect(t, b)
 			if tt.before != nil {
 				tt.before(t, c)
 			}
@@ -276,13 +288,13 @@ func TestCrashDuringChange(t *testing.T) {
 			mu.Lock()
 			gaps = append(gaps, disk.CrashClone(nil))
 			mu.Unlock()
-			shut(t, b)
+			brokertest.Close(t, b)
 			for i, gap := range gaps {
-				b := open(t, "/node", func(c *Config) { c.FS = gap })
-				c := connect(t, b)
+				b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = gap })
+				c := brokertest.Connect(t, b)
 				tt.change(t, c)
 				tt.check(t, c)
-				shut(t, b)
+				brokertest.Close(t, b)
 				if t.Failed() {
 					t.Fatalf("after losing power before sync %d of %d", i, len(gaps))
 				}
@@ -294,9 +306,9 @@ func TestCrashDuringChange(t *testing.T) {
 // TestBindUnbindRace checks that memory and catalog agree after concurrent binds and
 // unbinds.
 func TestBindUnbindRace(t *testing.T) {
-	b := open(t, "/node", func(c *Config) { c.FS = vfstest.NewMem() })
-	c := connect(t, b)
-	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	b := brokertest.Open(t, "/node", func(c *broker.Config) { c.FS = vfstest.NewMem() })
+	c := brokertest.Connect(t, b)
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bd := kernel.Binding{Exchange: kernel.ExchangeDirect, Queue: "q", Key: "k"}
 	for round := range 200 {
 		var wg sync.WaitGroup
@@ -306,7 +318,7 @@ func TestBindUnbindRace(t *testing.T) {
 				if i%3 == 2 {
 					change = c.Unbind
 				}
-				if err := change(soon(t), bd); err != nil {
+				if err := change(brokertest.Soon(t), bd); err != nil {
 					t.Error(err)
 				}
 			})
@@ -318,4 +330,78 @@ func TestBindUnbindRace(t *testing.T) {
 			t.Fatalf("round %d: bound %v, in the catalog %v", round, bound, durable)
 		}
 	}
+}
+
+// TestRaces declares, binds, publishes, consumes and deletes the same few names
+// from many connections at once, then checks that memory and catalog agree.
+func TestRaces(t *testing.T) {
+	dir := t.TempDir()
+	b := brokertest.Open(t, dir)
+	const workers, rounds = 8, 15
+	var wg sync.WaitGroup
+	for w := range workers {
+		c := brokertest.Connect(t, b)
+		p := c.Publisher(brokertest.NewOutcomes())
+		wg.Go(func() {
+			for i := range rounds {
+				churn(t, c, p, w, i)
+			}
+			p.Close()
+		})
+	}
+	wg.Wait()
+	before := summary(t, b)
+	brokertest.Close(t, b)
+	b = brokertest.Open(t, dir)
+	if after := summary(t, b); after != before {
+		t.Errorf("after the restart:\n%s\nbefore:\n%s", after, before)
+	}
+}
+
+func churn(t *testing.T, c *broker.Conn, p *publish.Publisher, w, i int) {
+	ctx := context.Background()
+	q := fmt.Sprintf("q%d", (w+i)%3)
+	x := kernel.Exchange{Name: fmt.Sprintf("x%d", i%2), Type: kernel.Topics, Durable: true, AutoDelete: i%2 == 0}
+	_, err := c.DeclareQueue(ctx, topology.QueueSpec{Name: q, Durable: true})
+	check := func(err error) {
+		switch {
+		case err == nil, kernel.CodeOf(err) == kernel.CodeNotFound, kernel.CodeOf(err) == kernel.CodeDropped:
+		default:
+			t.Errorf("worker %d, round %d: %v", w, i, err)
+		}
+	}
+	check(err)
+	check(c.DeclareExchange(ctx, x))
+	check(c.Bind(ctx, kernel.Binding{Exchange: x.Name, Queue: q, Key: "a.#"}))
+	for n := range 5 {
+		_, err = p.ToExchange(x.Name, "a.b", &kernel.Record{Value: []byte("v")}, kernel.PublishOptions{}, uint64(i*10+n))
+		check(err)
+	}
+	m, err := c.Join(ctx, kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, brokertest.NewInbox())
+	check(err)
+	if err == nil {
+		m.Credit(3)
+		defer m.Leave()
+	}
+	switch (w + i) % 4 {
+	case 0:
+		_, err = c.DeleteQueue(ctx, q, false, false)
+		check(err)
+	case 1:
+		check(c.Unbind(ctx, kernel.Binding{Exchange: x.Name, Queue: q, Key: "a.#"}))
+	case 2:
+		check(c.DeleteExchange(ctx, x.Name, false))
+	}
+}
+
+// summary lists a tenant's durable state.
+func summary(t *testing.T, b *broker.Broker) string {
+	var s strings.Builder
+	tenant, _ := b.View.Tenant("/")
+	table := tenant.Table()
+	for _, q := range b.Status.Queues("/") {
+		fmt.Fprintf(&s, "%s %+v\n", q.Name, table.BindingsOf(q.Name))
+	}
+	table.Exchanges(func(x kernel.Exchange) { fmt.Fprintf(&s, "%+v\n", x) })
+	return s.String()
 }

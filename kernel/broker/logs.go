@@ -37,7 +37,7 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	for i := range r.Parts {
 		p := &r.Parts[i]
 		p.Location, p.Err = c.readableLog(p.Topic, p.Index)
-		_, leads := c.b.host.Leader(p.Location)
+		_, leads := c.b.Host.Leader(p.Location)
 		remote = remote || !leads
 	}
 	// A fetch does not depend on the catalog's leader. After a failure the next one tries again.

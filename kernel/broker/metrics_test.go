@@ -1,10 +1,12 @@
-package broker
+package broker_test
 
 import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
@@ -31,7 +33,7 @@ func TestNodeReportsTraffic(t *testing.T) {
 // and those of the stores once for its replica and once for its memory.
 func TestNodeReportsStoreMetrics(t *testing.T) {
 	b, reg := measured(t)
-	declare(t, connect(t, b), topology.QueueSpec{Name: "q", Durable: true})
+	brokertest.DeclareQueue(t, brokertest.Connect(t, b), topology.QueueSpec{Name: "q", Durable: true})
 	families, err := reg.Gather() // fails on duplicates
 	if err != nil {
 		t.Fatal(err)
@@ -58,11 +60,11 @@ func TestNodeReportsStoreMetrics(t *testing.T) {
 func TestMetricsAreUnregisteredOnClose(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	for range 2 {
-		b := open(t, t.TempDir(), func(c *Config) { c.Registerer = reg })
-		c := connect(t, b) // creates the metrics of its protocol
-		declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
-		publisher(t, c).exchange("", "q", "1")
-		shut(t, b)
+		b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Registerer = reg })
+		c := brokertest.Connect(t, b) // creates the metrics of its protocol
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+		brokertest.NewPublisher(t, c).ToExchange("", "q", "1")
+		brokertest.Close(t, b)
 		if families, err := reg.Gather(); err != nil || len(families) > 0 {
 			t.Errorf("%d metrics, %v", len(families), err)
 		}
@@ -70,7 +72,7 @@ func TestMetricsAreUnregisteredOnClose(t *testing.T) {
 }
 
 // measured is a broker with its metrics registry.
-func measured(t *testing.T) (*Broker, *prometheus.Registry) {
+func measured(t *testing.T) (*broker.Broker, *prometheus.Registry) {
 	reg := prometheus.NewRegistry()
-	return open(t, t.TempDir(), func(c *Config) { c.Registerer = reg }), reg
+	return brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Registerer = reg }), reg
 }

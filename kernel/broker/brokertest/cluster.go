@@ -1,0 +1,99 @@
+package brokertest
+
+import (
+	"fmt"
+	"math/rand"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/topology"
+)
+
+// Peer is an in-process cluster node.
+type Peer struct{ *broker.Broker }
+
+// OpenPeer opens a node that bootstraps a cluster (join is empty) or joins one, and waits
+// until it has joined.
+func OpenPeer(t *testing.T, dir, id, address, join string) *Peer {
+	t.Helper()
+	b := Open(t, dir, func(cfg *broker.Config) {
+		cfg.NodeID = id
+		cfg.Logger = zerolog.Nop()
+		cfg.Cluster = node.Cluster{Listen: address, Heartbeat: time.Second, Rejoin: true}
+		if join != "" {
+			cfg.Cluster.Join = []string{join}
+		}
+	})
+	select {
+	case <-b.Node.Joined():
+	case <-Soon(t).Done():
+		t.Fatalf("node %s did not join", id)
+	}
+	return &Peer{b}
+}
+
+// Stop stops the node.
+func (p *Peer) Stop(t *testing.T) { Close(t, p.Broker) }
+
+// FreePort returns an address outside the ephemeral port range, so no outgoing connection
+// takes it while its node is down.
+func FreePort(t *testing.T) string {
+	t.Helper()
+	for range 100 {
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.Intn(22000))); err == nil {
+			defer l.Close()
+			return l.Addr().String()
+		}
+	}
+	t.Fatal("no free port")
+	return ""
+}
+
+// ThreePeers opens the three nodes of a cluster, on these directories and at these addresses.
+func ThreePeers(t *testing.T) (dirs, at []string, peers []*Peer) {
+	t.Helper()
+	first := ""
+	for i := range 3 {
+		dirs, at = append(dirs, t.TempDir()), append(at, FreePort(t))
+		peers = append(peers, OpenPeer(t, dirs[i], fmt.Sprint(i+1), at[i], first))
+		first = at[0]
+	}
+	return dirs, at, peers
+}
+
+// PublishHundred declares queue q and publishes messages 0 to 99.
+func PublishHundred(t *testing.T, b *broker.Broker) {
+	t.Helper()
+	c := Connect(t, b)
+	DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	for p, i := NewPublisher(t, c), 0; i < 100; i++ {
+		p.ToExchange("", "q", fmt.Sprint(i))
+	}
+}
+
+// QueueLength returns the number of ready messages in queue q.
+func QueueLength(t *testing.T, b *broker.Broker) int64 {
+	t.Helper()
+	info, err := Connect(t, b).Queue("q")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return int64(info.Ready)
+}
+
+// CaughtUp waits until a node has applied everything that b has.
+func CaughtUp(t *testing.T, p *Peer, b *broker.Broker) {
+	t.Helper()
+	for _, r := range b.Node.Replicas() {
+		want := r.Store.Raft().AppliedIndex()
+		Until(t, "the replica catches up", func() bool {
+			store, ok := p.Node.Replica(r.ID)
+			return ok && store.Raft().AppliedIndex() >= want
+		})
+	}
+}

@@ -1,0 +1,141 @@
+package brokertest
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consume"
+	"github.com/trivium-mq/trivium/kernel/session"
+)
+
+// Inbox is a consumer and non-durable subscriber that records its deliveries.
+type Inbox struct {
+	mu      sync.Mutex
+	wake    chan struct{}
+	values  []string
+	Offsets map[string]int64
+	Reason  error
+	room    chan struct{} // nil = unlimited capacity
+	max     int
+}
+
+// NewInbox returns an empty Inbox.
+func NewInbox() *Inbox {
+	return &Inbox{wake: make(chan struct{}, 1), Offsets: make(map[string]int64)}
+}
+
+func (in *Inbox) note(value string) {
+	in.values = append(in.values, value)
+	select {
+	case in.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Deliver implements kernel.Receiver.
+func (in *Inbox) Deliver(batch []kernel.Delivery) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for i := range batch {
+		v := string(batch[i].Record.Value)
+		in.Offsets[v] = batch[i].Offset
+		in.note(v)
+	}
+}
+
+// Ended implements kernel.Receiver.
+func (in *Inbox) Ended(reason error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.Reason = reason
+	in.note("(ended)")
+}
+
+// Offer implements kernel.TransientSubscriber.
+func (in *Inbox) Offer(m *kernel.TransientMessage, handle uint64) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.room != nil && len(in.values) >= in.max {
+		return false
+	}
+	in.note(fmt.Sprintf("%s=%s", m.Name, m.Record.Value))
+	return true
+}
+
+// Overflow implements kernel.TransientSubscriber.
+func (in *Inbox) Overflow() {}
+
+// Writable implements kernel.TransientSubscriber.
+func (in *Inbox) Writable() <-chan struct{} {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.room == nil || len(in.values) < in.max {
+		open := make(chan struct{})
+		close(open)
+		return open
+	}
+	return in.room
+}
+
+// Wait returns the values once there are n of them.
+func (in *Inbox) Wait(t testing.TB, n int) []string {
+	t.Helper()
+	limit := time.After(Patience)
+	for {
+		in.mu.Lock()
+		got := append([]string(nil), in.values...)
+		in.mu.Unlock()
+		if len(got) >= n {
+			if len(got) > n {
+				t.Fatalf("got %d: %.20q, want %d", len(got), got, n)
+			}
+			return got
+		}
+		select {
+		case <-in.wake:
+		case <-limit:
+			t.Fatalf("got %d: %.20q, want %d", len(got), got, n)
+		}
+	}
+}
+
+// Consume adds a consumer to a queue and grants it credit.
+func Consume(t testing.TB, c *broker.Conn, name string, opt kernel.ConsumerOptions, credit int) (*consume.Consumer, *Inbox) {
+	t.Helper()
+	addr, err := c.Address(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	in := NewInbox()
+	m, err := c.Join(Soon(t), addr, opt, in)
+	if err != nil {
+		t.Fatalf("join %s: %v", name, err)
+	}
+	m.Credit(credit)
+	return m, in
+}
+
+// AttachSession attaches an MQTT session and reports whether it existed.
+func AttachSession(t testing.TB, c *broker.Conn, id string, clean bool, expiry time.Duration) (*session.Session, bool) {
+	t.Helper()
+	s, present, err := c.AttachSession(Soon(t), session.Request{ClientID: id, Clean: clean, Expiry: expiry}, func() {})
+	Must(t, err)
+	return s, present
+}
+
+// Subscribe adds a subscription, or resumes it, and grants it credit.
+func Subscribe(t testing.TB, s *session.Session, filter string, qos byte) *Inbox {
+	t.Helper()
+	in := NewInbox()
+	out, err := s.Subscribe(Soon(t), []session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: qos}, To: in, Live: in}})
+	Must(t, err)
+	Must(t, out[0].Err)
+	if out[0].Consumer != nil {
+		out[0].Consumer.Credit(100)
+	}
+	return in
+}

@@ -1,0 +1,9 @@
+package status_test
+
+import (
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
+)
+
+func TestMain(m *testing.M) { brokertest.Main(m) }
