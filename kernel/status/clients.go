@@ -65,12 +65,12 @@ func (s *Service) Usage(ctx context.Context, tenant, user string) *statuspb.Usag
 type Consumer struct {
 	*statuspb.Consumer
 	Connection *statuspb.Connection
-	// Member is nil if the share group's leader did not answer or does not know the consumer.
-	Member *statuspb.Member
+	// State is nil if the share group's leader did not answer or does not know the consumer.
+	State *statuspb.ConsumerState
 }
 
-// memberKey identifies a consumer both at its connection and at the leader.
-type memberKey struct {
+// consumerKey identifies a consumer both at its connection and at the leader.
+type consumerKey struct {
 	group      kernel.ShareGroupAddress
 	connection uint64
 	channel    int32
@@ -98,39 +98,39 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 			}
 		}
 	}
-	s.MeasureGroups(ctx, groups, &statuspb.Detail{Members: math.MaxInt32})
-	members := map[memberKey]*statuspb.Member{}
+	s.MeasureGroups(ctx, groups, &statuspb.Detail{Consumers: math.MaxInt32})
+	states := map[consumerKey]*statuspb.ConsumerState{}
 	for _, g := range groups {
-		for _, m := range g.Stats.GetMembers() {
-			members[memberKey{g.Address, m.Connection, m.Channel, string(m.Tag)}] = m
+		for _, m := range g.Stats.GetConsumers() {
+			states[consumerKey{g.Address, m.Connection, m.Channel, string(m.Tag)}] = m
 		}
 	}
 	for i, m := range list {
-		list[i].Member = members[memberKey{m.Address.Kernel(), m.Connection.Id, m.Channel, string(m.Tag)}]
+		list[i].State = states[consumerKey{m.Address.Kernel(), m.Connection.Id, m.Channel, string(m.Tag)}]
 	}
 	return list, missing
 }
 
-// ConsumersOf returns, for each group, the consumers among the Members of its Stats, by connection
+// ConsumersOf returns, for each group, the consumers among the Consumers of its Stats, by connection
 // and tag. It asks only their nodes.
 func (s *Service) ConsumersOf(ctx context.Context, groups []ShareGroup) [][]Consumer {
 	var ids []uint64
 	for _, g := range groups {
-		for _, m := range g.Stats.GetMembers() {
+		for _, m := range g.Stats.GetConsumers() {
 			ids = append(ids, m.Connection)
 		}
 	}
-	known := map[memberKey]Consumer{}
+	known := map[consumerKey]Consumer{}
 	for _, c := range s.ConnectionsByID(ctx, ids, true) {
 		for _, m := range c.Consumers {
-			known[memberKey{m.Address.Kernel(), c.Id, m.Channel, string(m.Tag)}] = Consumer{Consumer: m, Connection: c}
+			known[consumerKey{m.Address.Kernel(), c.Id, m.Channel, string(m.Tag)}] = Consumer{Consumer: m, Connection: c}
 		}
 	}
 	lists := make([][]Consumer, len(groups))
 	for i, g := range groups {
-		for _, m := range g.Stats.GetMembers() {
-			if c, ok := known[memberKey{g.Address, m.Connection, m.Channel, string(m.Tag)}]; ok {
-				c.Member = m
+		for _, m := range g.Stats.GetConsumers() {
+			if c, ok := known[consumerKey{g.Address, m.Connection, m.Channel, string(m.Tag)}]; ok {
+				c.State = m
 				lists[i] = append(lists[i], c)
 			}
 		}

@@ -75,10 +75,10 @@ func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 		progress, _ := store.Progress(id) // empty if it was deleted meanwhile
 		g.Progress = newProgress(progress)
 	}
-	if limit := int(detail.GetMembers()); limit > 0 {
-		members := v.l.Consumers(id)
-		for _, m := range members[:min(len(members), limit)] {
-			g.Members = append(g.Members, &statuspb.Member{
+	if limit := int(detail.GetConsumers()); limit > 0 {
+		consumers := v.l.Consumers(id)
+		for _, m := range consumers[:min(len(consumers), limit)] {
+			g.Consumers = append(g.Consumers, &statuspb.ConsumerState{
 				Connection: uint64(m.Connection), Channel: int32(m.Channel), Tag: []byte(m.Tag), Activity: uint32(m.Activity),
 				Unacked: int32(m.Unacked), Timeout: m.Timeout.Milliseconds(), Replay: newProgress(m.Replay),
 			})

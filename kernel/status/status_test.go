@@ -70,7 +70,7 @@ func TestListings(t *testing.T) {
 		t.Fatalf("got consumers %+v, want 1", consumers)
 	}
 	if m := consumers[0]; string(m.Tag) != "tag" || m.Connection.Id != uint64(c.ID()) || m.AutoSettle || m.Channel != 4 || m.Prefetch != 2 ||
-		!m.Address.Kernel().IsOwn() || m.Member.GetUnacked() != 2 {
+		!m.Address.Kernel().IsOwn() || m.State.GetUnacked() != 2 {
 		t.Errorf("consumer: %+v", m)
 	}
 	m.Settle(kernel.Accept, 0, 0, 0)

@@ -53,15 +53,15 @@ func (s *Server) consumerInfo(m *status.Consumer) consumerInfo {
 		Channel: channelRef{Name: channelName(x, m.Channel), Number: int(m.Channel), Connection: x.Name, Node: nodeName(x.Node), User: string(x.User)},
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(x.Remote)
-	if m.Member != nil {
-		info.Active = !isStandby(m.Member)
-		info.Activity = activityNames[m.Member.Activity]
-		info.Timeout = m.Member.Timeout
+	if m.State != nil {
+		info.Active = !isStandby(m.State)
+		info.Activity = activityNames[m.State.Activity]
+		info.Timeout = m.State.Timeout
 	}
 	return info
 }
 
-func isStandby(m *statuspb.Member) bool { return kernel.Activity(m.Activity) == kernel.Standby }
+func isStandby(m *statuspb.ConsumerState) bool { return kernel.Activity(m.Activity) == kernel.Standby }
 
 func consumedQueue(m *status.Consumer) string { return metacache.QueueName(m.Address.Kernel()) }
 

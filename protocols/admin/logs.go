@@ -93,7 +93,7 @@ func getLog(c *call) error {
 		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
 	})
 	info.Omitted = max(len(groups)-maxLogGroups, 0)
-	groups = c.measure(c.hideSessions(addr.Tenant, groups[:len(groups)-info.Omitted]), &statuspb.Detail{Progress: true, Members: maxLogGroups})
+	groups = c.measure(c.hideSessions(addr.Tenant, groups[:len(groups)-info.Omitted]), &statuspb.Detail{Progress: true, Consumers: maxLogGroups})
 	for i, consumers := range c.s.status.ConsumersOf(c.r.Context(), groups) {
 		if groups[i].Stats == nil {
 			info.Omitted++
@@ -129,16 +129,16 @@ func (c *call) describeShareGroup(g *status.ShareGroup, consumers []status.Consu
 			continue
 		}
 		consumer := describeLogConsumer(m)
-		if len(m.Member.Replay) == 0 {
-			consumer.Unacked = new(int(m.Member.Unacked))
+		if len(m.State.Replay) == 0 {
+			consumer.Unacked = new(int(m.State.Unacked))
 			list[0].Consumers = append(list[0].Consumers, consumer)
 			continue
 		}
 		replay := logGroupInfo{
 			Name: consumer.Name, Kind: "replay", TopicKind: list[0].TopicKind, Members: 1,
-			Partitions: describeProgress(g.Address.Topic, m.Member.Replay), Consumers: []logConsumerInfo{consumer},
+			Partitions: describeProgress(g.Address.Topic, m.State.Replay), Consumers: []logConsumerInfo{consumer},
 		}
-		for _, p := range m.Member.Replay {
+		for _, p := range m.State.Replay {
 			replay.Lag += p.Unsettled
 		}
 		list[0].Members-- // it is listed separately
@@ -162,7 +162,7 @@ func describeLogConsumer(m *status.Consumer) logConsumerInfo {
 	x := m.Connection
 	info := logConsumerInfo{
 		Protocol: kernel.Protocol(x.Protocol), Name: cmp.Or(string(x.ClientId), string(m.Tag)), Host: x.Remote.GetHost(), Connection: x.Name,
-		User: string(x.User), Prefetch: int(m.Prefetch), Standby: isStandby(m.Member),
+		User: string(x.User), Prefetch: int(m.Prefetch), Standby: isStandby(m.State),
 	}
 	if x.Protocol == "amqp" {
 		info.Name = string(m.Tag)

@@ -118,7 +118,7 @@ func getQueue(c *call) error {
 	if err != nil {
 		return err
 	}
-	measured := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Backlog: true, Members: math.MaxInt32})
+	measured := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Backlog: true, Consumers: math.MaxInt32})
 	out := queueDetails{queueInfo: c.describeQueue(&measured[0]), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
 	for _, m := range c.s.status.ConsumersOf(c.r.Context(), measured)[0] {
 		if !m.Pull {

@@ -78,7 +78,7 @@ func (sh *shareGroup) updateGuard(g *maxLengthGuard) {
 		ends += w.known
 	}
 	ready := sh.group.Ready()
-	wanted := max(0, sh.group.Demand()-ready) // members will take so many more at once
+	wanted := max(0, sh.group.Demand()-ready) // consumers will take so many more at once
 	dead := int64(0)
 	if sh.limits.AtLeastOnce { // pending dead letters count until stored
 		dead = sh.waitingDead()

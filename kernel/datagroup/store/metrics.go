@@ -18,9 +18,9 @@ type Metrics struct {
 	snapshotMetrics
 	Repair repair.Metrics
 
-	Delivered    atomic.Uint64        // records handed to members
+	Delivered    atomic.Uint64        // records handed to consumers
 	Redelivered  atomic.Uint64        // those of Delivered that were marked redelivered
-	Settled      atomic.Uint64        // records accepted or refused by members
+	Settled      atomic.Uint64        // records accepted or refused by consumers
 	CommitTime   prometheus.Histogram // from propose to applied
 	Lapses       atomic.Uint64        // how often deliveries have waited for the lease
 	ScrubPasses  atomic.Uint64        // completed scrub passes

@@ -283,7 +283,7 @@ func (rep *Replica) Published(id kernel.TopicID) uint64 {
 }
 
 // Stats returns the state of a share group: records available, records held,
-// members (pull members not counted), and how many records were delivered
+// consumers (pull consumers not counted), and how many records were delivered
 // and settled since the process started. Zeros if it does not exist. It is
 // cheap.
 func (rep *Replica) Stats(id ShareGroupID) (ready, held int64, consumers int, delivered, settled uint64) {

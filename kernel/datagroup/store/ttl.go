@@ -27,7 +27,7 @@ func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 	}
 	reach := int64(sharegroup.MaxOffset)
 	if w.reservedTo > w.Unread() {
-		reach = w.Unread() // members are about to get the others
+		reach = w.Unread() // consumers are about to get the others
 	}
 	defer w.releasePeek()
 	for range expireSteps {

@@ -146,7 +146,7 @@ type Detail struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backlog       bool                   `protobuf:"varint,1,opt,name=backlog,proto3" json:"backlog,omitempty"` // may read from disk
 	Progress      bool                   `protobuf:"varint,2,opt,name=progress,proto3" json:"progress,omitempty"`
-	Members       int32                  `protobuf:"varint,3,opt,name=members,proto3" json:"members,omitempty"` // how many to list
+	Consumers     int32                  `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"` // how many to list
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,9 +195,9 @@ func (x *Detail) GetProgress() bool {
 	return false
 }
 
-func (x *Detail) GetMembers() int32 {
+func (x *Detail) GetConsumers() int32 {
 	if x != nil {
-		return x.Members
+		return x.Consumers
 	}
 	return 0
 }
@@ -255,7 +255,7 @@ type ShareGroup struct {
 	DeliveryLimit int64                   `protobuf:"varint,4,opt,name=delivery_limit,json=deliveryLimit,proto3" json:"delivery_limit,omitempty"` // effective kernel.Limits.DeliveryLimit
 	Backlog       *BacklogSize            `protobuf:"bytes,5,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	Progress      []*datagrouppb.Progress `protobuf:"bytes,6,rep,name=progress,proto3" json:"progress,omitempty"`
-	Members       []*Member               `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
+	Consumers     []*ConsumerState        `protobuf:"bytes,7,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	Route         *Route                  `protobuf:"bytes,8,opt,name=route,proto3" json:"route,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -333,9 +333,9 @@ func (x *ShareGroup) GetProgress() []*datagrouppb.Progress {
 	return nil
 }
 
-func (x *ShareGroup) GetMembers() []*Member {
+func (x *ShareGroup) GetConsumers() []*ConsumerState {
 	if x != nil {
-		return x.Members
+		return x.Consumers
 	}
 	return nil
 }
@@ -400,8 +400,8 @@ func (x *BacklogSize) GetOldest() int64 {
 	return 0
 }
 
-// Member is the leader's view of a consumer.
-type Member struct {
+// ConsumerState is the leader's view of a consumer.
+type ConsumerState struct {
 	state         protoimpl.MessageState  `protogen:"open.v1"`
 	Connection    uint64                  `protobuf:"varint,1,opt,name=connection,proto3" json:"connection,omitempty"`
 	Channel       int32                   `protobuf:"varint,2,opt,name=channel,proto3" json:"channel,omitempty"`
@@ -414,20 +414,20 @@ type Member struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Member) Reset() {
-	*x = Member{}
+func (x *ConsumerState) Reset() {
+	*x = ConsumerState{}
 	mi := &file_kernel_status_statuspb_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Member) String() string {
+func (x *ConsumerState) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Member) ProtoMessage() {}
+func (*ConsumerState) ProtoMessage() {}
 
-func (x *Member) ProtoReflect() protoreflect.Message {
+func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_status_statuspb_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -439,54 +439,54 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Member.ProtoReflect.Descriptor instead.
-func (*Member) Descriptor() ([]byte, []int) {
+// Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
+func (*ConsumerState) Descriptor() ([]byte, []int) {
 	return file_kernel_status_statuspb_status_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *Member) GetConnection() uint64 {
+func (x *ConsumerState) GetConnection() uint64 {
 	if x != nil {
 		return x.Connection
 	}
 	return 0
 }
 
-func (x *Member) GetChannel() int32 {
+func (x *ConsumerState) GetChannel() int32 {
 	if x != nil {
 		return x.Channel
 	}
 	return 0
 }
 
-func (x *Member) GetTag() []byte {
+func (x *ConsumerState) GetTag() []byte {
 	if x != nil {
 		return x.Tag
 	}
 	return nil
 }
 
-func (x *Member) GetActivity() uint32 {
+func (x *ConsumerState) GetActivity() uint32 {
 	if x != nil {
 		return x.Activity
 	}
 	return 0
 }
 
-func (x *Member) GetUnacked() int32 {
+func (x *ConsumerState) GetUnacked() int32 {
 	if x != nil {
 		return x.Unacked
 	}
 	return 0
 }
 
-func (x *Member) GetTimeout() int64 {
+func (x *ConsumerState) GetTimeout() int64 {
 	if x != nil {
 		return x.Timeout
 	}
 	return 0
 }
 
-func (x *Member) GetReplay() []*datagrouppb.Progress {
+func (x *ConsumerState) GetReplay() []*datagrouppb.Progress {
 	if x != nil {
 		return x.Replay
 	}
@@ -2242,13 +2242,13 @@ const file_kernel_status_statuspb_status_proto_rawDesc = "" +
 	"idle_since\x18\x03 \x01(\x03R\tidleSince\"{\n" +
 	"\x12ShareGroupsRequest\x125\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1d.trivium.datagroup.ShareGroupR\x06groups\x12.\n" +
-	"\x06detail\x18\x02 \x01(\v2\x16.trivium.status.DetailR\x06detail\"X\n" +
+	"\x06detail\x18\x02 \x01(\v2\x16.trivium.status.DetailR\x06detail\"\\\n" +
 	"\x06Detail\x12\x18\n" +
 	"\abacklog\x18\x01 \x01(\bR\abacklog\x12\x1a\n" +
-	"\bprogress\x18\x02 \x01(\bR\bprogress\x12\x18\n" +
-	"\amembers\x18\x03 \x01(\x05R\amembers\"D\n" +
+	"\bprogress\x18\x02 \x01(\bR\bprogress\x12\x1c\n" +
+	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\"D\n" +
 	"\x0eShareGroupList\x122\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\x8f\x03\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\x9a\x03\n" +
 	"\n" +
 	"ShareGroup\x121\n" +
 	"\ameasure\x18\x01 \x01(\v2\x17.trivium.status.MeasureR\ameasure\x12%\n" +
@@ -2257,14 +2257,14 @@ const file_kernel_status_statuspb_status_proto_rawDesc = "" +
 	"active_tag\x18\x03 \x01(\fH\x00R\tactiveTag\x88\x01\x01\x12%\n" +
 	"\x0edelivery_limit\x18\x04 \x01(\x03R\rdeliveryLimit\x125\n" +
 	"\abacklog\x18\x05 \x01(\v2\x1b.trivium.status.BacklogSizeR\abacklog\x127\n" +
-	"\bprogress\x18\x06 \x03(\v2\x1b.trivium.datagroup.ProgressR\bprogress\x120\n" +
-	"\amembers\x18\a \x03(\v2\x16.trivium.status.MemberR\amembers\x12+\n" +
+	"\bprogress\x18\x06 \x03(\v2\x1b.trivium.datagroup.ProgressR\bprogress\x12;\n" +
+	"\tconsumers\x18\a \x03(\v2\x1d.trivium.status.ConsumerStateR\tconsumers\x12+\n" +
 	"\x05route\x18\b \x01(\v2\x15.trivium.status.RouteR\x05routeB\r\n" +
 	"\v_active_tag\";\n" +
 	"\vBacklogSize\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06oldest\x18\x02 \x01(\x03R\x06oldest\"\xd9\x01\n" +
-	"\x06Member\x12\x1e\n" +
+	"\x06oldest\x18\x02 \x01(\x03R\x06oldest\"\xe0\x01\n" +
+	"\rConsumerState\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\x04R\n" +
 	"connection\x12\x18\n" +
@@ -2462,7 +2462,7 @@ var file_kernel_status_statuspb_status_proto_goTypes = []any{
 	(*ShareGroupList)(nil),             // 3: trivium.status.ShareGroupList
 	(*ShareGroup)(nil),                 // 4: trivium.status.ShareGroup
 	(*BacklogSize)(nil),                // 5: trivium.status.BacklogSize
-	(*Member)(nil),                     // 6: trivium.status.Member
+	(*ConsumerState)(nil),              // 6: trivium.status.ConsumerState
 	(*Route)(nil),                      // 7: trivium.status.Route
 	(*TopicsRequest)(nil),              // 8: trivium.status.TopicsRequest
 	(*TopicList)(nil),                  // 9: trivium.status.TopicList
@@ -2503,9 +2503,9 @@ var file_kernel_status_statuspb_status_proto_depIdxs = []int32{
 	0,  // 3: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	5,  // 4: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	34, // 5: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
-	6,  // 6: trivium.status.ShareGroup.members:type_name -> trivium.status.Member
+	6,  // 6: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	7,  // 7: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
-	34, // 8: trivium.status.Member.replay:type_name -> trivium.datagroup.Progress
+	34, // 8: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
 	35, // 9: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
 	35, // 10: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
 	10, // 11: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
