@@ -75,16 +75,6 @@ func (m Map[V]) Delete(k string) Map[V] {
 	return Map[V]{root, m.n - 1}
 }
 
-// DeletePrefix returns the map without the entries whose key begins with p.
-func (m Map[V]) DeletePrefix(p string) Map[V] {
-	var gone []string
-	m.Walk(p, func(k string, _ V) bool { gone = append(gone, k); return true })
-	for _, k := range gone {
-		m = m.Delete(k)
-	}
-	return m
-}
-
 // Walk calls fn for the entries whose key begins with prefix, in order, until
 // fn returns false.
 func (m Map[V]) Walk(prefix string, fn func(k string, v V) bool) {

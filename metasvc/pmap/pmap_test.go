@@ -31,7 +31,10 @@ func TestMap(t *testing.T) {
 				next.m = next.m.Delete(k)
 				delete(next.want, k)
 			case 3:
-				next.m = next.m.DeletePrefix(k)
+				now.m.Walk(k, func(o string, _ int) bool {
+					next.m = next.m.Delete(o)
+					return true
+				})
 				maps.DeleteFunc(next.want, func(o string, _ int) bool { return strings.HasPrefix(o, k) })
 			}
 			now = next

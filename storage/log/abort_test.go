@@ -47,7 +47,7 @@ func TestAbortPlans(t *testing.T) {
 		t.Fatalf("got %d segments and %d unflushed bytes, want 2 and 0", len(m.Segments), n)
 	}
 	equal(t, scan(t, p, 0), want)
-	f.wal.cut(f.log.OldestNeededIndex())
+	f.wal.cut(m.Index + 1)
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -220,9 +220,6 @@ func (l *Log) Install(p *Plan) error {
 		return !q.dirty
 	})
 	p.complete()
-	if !p.merge {
-		l.flushed.Store(p.index)
-	}
 	p.parts = nil
 	p.runs = nil
 	p.needs = nil

@@ -80,10 +80,9 @@ type Log struct {
 	decomp      *record.Decompressor
 	soleReplica atomic.Bool
 
-	headBytes atomic.Int64  // size of the batches in partition heads
-	bytes     atomic.Int64  // memory used by the heads of a volatile log
-	flushed   atomic.Uint64 // log index up to which all batches are in segments
-	absent    atomic.Int32  // number of missing segments
+	headBytes atomic.Int64 // size of the batches in partition heads
+	bytes     atomic.Int64 // memory used by the heads of a volatile log
+	absent    atomic.Int32 // number of missing segments
 
 	repaired []uint64 // segments repaired by Open
 
@@ -122,7 +121,6 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 		l.parts[pm.ID].end.Store(pm.End)
 		l.parts[pm.ID].captured = pm.End
 	}
-	l.flushed.Store(m.Index)
 	if err := l.openSegments(m, opts.Retained); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
@@ -178,10 +176,6 @@ func (l *Log) Partition(partition uint64) *Partition {
 
 // HeadBytes returns the size of the batches that are not flushed yet.
 func (l *Log) HeadBytes() int64 { return l.headBytes.Load() }
-
-// OldestNeededIndex returns the lowest log index that readers may still request from the
-// Source. Install advances it.
-func (l *Log) OldestNeededIndex() uint64 { return l.flushed.Load() + 1 }
 
 // Close closes the segment files; concurrent reads fail. No plan may be in Write. Writer
 // only.

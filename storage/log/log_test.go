@@ -236,11 +236,11 @@ func TestHeadThenSegment(t *testing.T) {
 	if f.log.HeadBytes() == 0 {
 		t.Fatal("HeadBytes = 0 before the flush, want more")
 	}
-	f.flush()
-	if f.log.HeadBytes() != 0 || f.log.OldestNeededIndex() != f.wal.last+1 {
-		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d", f.log.HeadBytes(), f.log.OldestNeededIndex(), f.wal.last)
+	needed := f.flush().Index + 1
+	if f.log.HeadBytes() != 0 || needed != f.wal.last+1 {
+		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d", f.log.HeadBytes(), needed, f.wal.last)
 	}
-	f.wal.cut(f.log.OldestNeededIndex())
+	f.wal.cut(needed)
 	check()
 	f.publish(batch("tail", 2, 1), p)
 	want = append(want, numbered("tail", 2, p.End()-2)...)
@@ -375,8 +375,7 @@ func TestEviction(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.flush()
-	f.wal.cut(f.log.OldestNeededIndex())
+	f.wal.cut(f.flush().Index + 1)
 	for i := 10; i < len(want); i++ {
 		v, err := c.Next()
 		if err != nil || v == nil || v.Offset != want[i].offset || string(v.Value) != want[i].value {

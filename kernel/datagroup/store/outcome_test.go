@@ -144,7 +144,7 @@ func TestStaleTail(t *testing.T) {
 	must(t, err)
 	first, err := c.wals[lead].Group(1).FirstIndex()
 	must(t, err)
-	at := n.fsm.Log().OldestNeededIndex() - 1
+	at := n.snapshots.Store.List()[0].Index
 	if last <= at || first <= common+1 {
 		t.Fatalf("setup: stale tail is %d to %d, checkpoint at %d, leader's log starts at %d; want the tail to span the checkpoint and the log truncated past its start", common+1, last, at, first)
 	}

@@ -48,7 +48,7 @@ func TestLaggingReplica(t *testing.T) {
 	c.start(away)
 	late := c.nodes[away]
 	c.waitApplied(lead, other)
-	waitFor(t, "a checkpoint", func() bool { return late.fsm.Log().OldestNeededIndex() > 1 && !late.FullyReplicated() })
+	waitFor(t, "a checkpoint", func() bool { return len(late.snapshots.Store.List()) > 0 && !late.FullyReplicated() })
 	p, err := late.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)

@@ -220,15 +220,6 @@ func (id ID) HasContent() bool {
 	return false
 }
 
-// Answered reports whether the specification demands an answer to the method.
-func (id ID) Answered() bool {
-	switch id {
-	case IDConnectionStart, IDConnectionSecure, IDConnectionTune, IDConnectionOpen, IDConnectionClose, IDConnectionUpdateSecret, IDChannelOpen, IDChannelFlow, IDChannelClose, IDAccessRequest, IDExchangeDeclare, IDExchangeDelete, IDExchangeBind, IDExchangeUnbind, IDQueueDeclare, IDQueueBind, IDQueuePurge, IDQueueDelete, IDQueueUnbind, IDBasicQos, IDBasicConsume, IDBasicCancel, IDBasicGet, IDBasicRecover, IDConfirmSelect, IDTxSelect, IDTxCommit, IDTxRollback:
-		return true
-	}
-	return false
-}
-
 // New returns an empty method of that id, nil when there is none.
 func New(id ID) Method {
 	switch id {

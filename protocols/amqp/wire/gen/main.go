@@ -16,11 +16,11 @@ import (
 type field struct{ name, goName, kind string }
 
 type method struct {
-	class, name       string
-	goName            string
-	classID, id       int
-	answered, content bool
-	fields            []field
+	class, name string
+	goName      string
+	classID, id int
+	content     bool
+	fields      []field
 }
 
 func main() {
@@ -77,7 +77,7 @@ func parseMethod(class string, classID int, words []string) (method, error) {
 	id, err := strconv.Atoi(words[1])
 	m := method{
 		class: class, name: words[0], goName: camel(class) + camel(words[0]), classID: classID, id: id,
-		answered: words[2] == "s", content: words[2] == "c",
+		content: words[2] == "c",
 	}
 	for _, w := range words[3:] {
 		name, kind, ok := strings.Cut(w, ":")
@@ -134,9 +134,6 @@ func generate(methods []method) []byte {
 	p("// HasContent reports whether a content header and body follow the method.")
 	p("func (id ID) HasContent() bool {\n\tswitch id {\n\tcase %s:\n\t\treturn true\n\t}\n\treturn false\n}\n",
 		list(methods, func(m method) bool { return m.content }))
-	p("// Answered reports whether the specification demands an answer to the method.")
-	p("func (id ID) Answered() bool {\n\tswitch id {\n\tcase %s:\n\t\treturn true\n\t}\n\treturn false\n}\n",
-		list(methods, func(m method) bool { return m.answered }))
 	p("// New returns an empty method of that id, nil when there is none.")
 	p("func New(id ID) Method {\n\tswitch id {")
 	for _, m := range methods {
