@@ -20,6 +20,17 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	g.begin()
 	g.resumePaused()
 	g.endRefills(now)
+	g.throttle.drain.refused = false
+	budget = g.assign(now, budget)
+	if g.drainTimedOut(now) && budget > 0 {
+		more = g.overtake(now, budget)
+		return g.outs, more
+	}
+	return g.outs, g.hasTaker() && len(g.ready) > 0
+}
+
+// assign serves the ready windows in turn, and returns what is left of the budget.
+func (g *Group) assign(now int64, budget int) int {
 	for budget > 0 && g.hasTaker() && len(g.ready) > 0 {
 		w := g.ready[0]
 		w.o.acquisition++
@@ -41,7 +52,7 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 		}
 		g.rotate(w)
 	}
-	return g.outs, g.hasTaker() && len(g.ready) > 0
+	return budget
 }
 
 // demand reports the consumers' total credit to a window if that exceeds its

@@ -39,6 +39,7 @@ type throttle struct {
 	suspects  map[client][]suspect    // may include records that are no longer held
 	consumers map[client][]ConsumerID // built on demand; nil after a consumer joins or leaves
 	paused    []*consumer             // out of their rings until the next Pump
+	drain     drainWait
 }
 
 // client identifies the consumers that die together: those of one connection, or else one
@@ -106,6 +107,11 @@ func (g *Group) giveThrottled(w *Window, m *consumer, n int, now int64) (got int
 			most = min(most, heldLimit-g.heldByClient(m))
 		}
 		if most <= 0 {
+			// A Kafka consumer's locks expire, so it cannot keep a record waiting.
+			onlyHead := !m.batch && g.heldByClient(m) < g.throttle.heldLimit(m)
+			if onlyHead && g.throttle.drain.withhold(w, next.offset, now) {
+				continue
+			}
 			return got, true
 		}
 		given := g.give(w, m, most, now)

@@ -3,6 +3,7 @@ package sharegroup
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -178,4 +179,70 @@ func TestConsumersOfOneConnectionShareThrottle(t *testing.T) {
 	wantPump(t, g, 100, false, "0r ", "1r ")
 	mustSettle(t, w, a, 0, 0, Accept)
 	wantPump(t, g, 100, false, "2r ")
+}
+
+func TestRecordsOvertakeLastAttemptIfConsumersSettleNothing(t *testing.T) {
+	const end, suspects = 100, 40
+	for _, variant := range []string{"requeued", "failover", "priorities", "priorities and failover"} {
+		t.Run(variant, func(t *testing.T) {
+			policy := deliveryLimit(1)
+			if strings.Contains(variant, "priorities") {
+				policy.Levels = 3
+			}
+			g, w := newGroup(t, policy, end)
+			rank := func() {
+				w.Prioritize(end)
+				for _, ok := w.Unranked(); ok; _, ok = w.Unranked() {
+					w.Rank(1)
+				}
+			}
+			rank()
+			first := join(t, g, Options{}, 1)
+			pumped(g)
+			abandon(t, g, suspects)
+			if strings.Contains(variant, "failover") {
+				failOver(g, w, end)
+				rank()
+				if err := g.Grant(first, 1); err != nil {
+					t.Fatal(err)
+				}
+				pumped(g)
+			}
+			g.Lead(1, New(0), 1, end)
+			if err := g.Grant(first, 10*end); err != nil {
+				t.Fatal(err)
+			}
+			pump := func(now int64) (runs []Run, n int) {
+				outs, more := g.Pump(now, 1<<20)
+				if more {
+					t.Fatal("Pump asks for another step, want none")
+				}
+				for _, out := range outs {
+					for _, r := range out.Runs {
+						runs = append(runs, r)
+						n += r.Len()
+					}
+				}
+				return runs, n
+			}
+
+			if _, n := pump(0); n != 0 || !g.AwaitsDrain() {
+				t.Fatalf("got %d records and AwaitsDrain %v at first, want 0 and true", n, g.AwaitsDrain())
+			}
+			runs, n := pump(maxDrainWait)
+			if want := 2*end - suspects - 1; n != want || g.Ready() != suspects {
+				t.Fatalf("after the wait %d records were delivered and %d are ready, want %d and %d", n, g.Ready(), want, suspects)
+			}
+			for _, r := range append(runs, Run{}) {
+				mustSettle(t, g.Window(r.Partition), first, r.First, r.Last, Accept)
+			}
+			for offset := int64(1); offset <= suspects; offset++ {
+				runs, n = pump(2 * maxDrainWait)
+				if n != 1 || runs[0].First != offset || runs[0].Failed != 1 {
+					t.Fatalf("got %+v, want the last attempt of record %d alone", runs, offset)
+				}
+				mustSettle(t, w, first, offset, offset, Accept)
+			}
+		})
+	}
 }

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 const (
@@ -103,4 +104,43 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A worker keeps one message unacknowledged, as Celery does with an ETA task.
+func TestWaitingLastAttemptDoesNotStallQueue(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
+	harness.Must(t, err)
+	harness.Must(t, ch.Confirm(false))
+	publish := func(body string) { harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte(body)}) }
+	receive := func(w poisonWorker, want string) poisonMessage {
+		t.Helper()
+		m := harness.Receive(t, w.messages)
+		if m.body != want {
+			t.Fatalf("got message %s, want %s", m.body, want)
+		}
+		return m
+	}
+
+	busy := amqpWorker(t, b)
+	defer busy.die()
+	publish("scheduled")
+	scheduled := receive(busy, "scheduled")
+	_, other, socket, err := b.OpenAMQP()
+	harness.Must(t, err)
+	deliveries, err := other.Consume("work", "", false, false, false, false, amqp.Table{"x-priority": 1})
+	harness.Must(t, err)
+	publish("suspect")
+	harness.Receive(t, deliveries)
+	socket.Close()
+	harness.Wait(t, harness.Timeout, "the message is requeued", func() bool { return ready(t, ch, "work") == 1 })
+
+	for i := range 300 {
+		publish(strconv.Itoa(i))
+		receive(busy, strconv.Itoa(i)).ack()
+	}
+	scheduled.ack()
+	receive(busy, "suspect").ack()
 }

@@ -343,7 +343,7 @@ func (s *shard) pumpGroup(sh *shareGroup, budget int, now int64) (assigned int) 
 	}
 	s.repay(sh)
 	s.serveFetches(sh, more, now)
-	if sh.group.AwaitsRefill() {
+	if sh.group.AwaitsRefill() || sh.group.AwaitsDrain() {
 		s.refilling.add(sh)
 	}
 	if len(outs) > 0 {
