@@ -439,3 +439,31 @@ func TestPutSetsRetentionOfExistingTopic(t *testing.T) {
 		t.Errorf("PUT with If-None-Match: got status %d and retention %v, want 400 and unlimited", resp.StatusCode, got)
 	}
 }
+
+// Non-durable is the default of most AMQP clients, which know nothing of a topic's other readers.
+func TestKafkaReaderDoesNotLockOutNonDurableQueue(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		name := harness.Name("orders")
+		harness.Must(t, full.enqueue(t, name, "order"))
+		member := full.kafka(t, kgo.ConsumerGroup(harness.Name("billing")), kgo.ConsumeTopics(name), kgo.FetchMaxWait(50*time.Millisecond))
+		_, err := harness.Records(limited(t), member, 1)
+		harness.Must(t, err)
+		ch := full.channel(t)
+		want := 1
+		if deleted {
+			_, err = ch.QueueDelete(name, false, false, false)
+			harness.Must(t, err)
+			want = 0
+		}
+		for range 2 {
+			q, err := ch.QueueDeclare(name, false, false, false, false, nil)
+			if err != nil || q.Messages != want {
+				t.Fatalf("non-durable declaration (deleted before: %v): got %d messages and error %v, want %d", deleted, q.Messages, err, want)
+			}
+		}
+		equal(t, "records under the non-durable queue", full.fetch(t, name), "order")
+		_, err = ch.QueueDelete(name, false, false, false)
+		harness.Must(t, err)
+		equal(t, "records after its deletion", full.fetch(t, name), "order")
+	}
+}

@@ -205,6 +205,9 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	}
 	if t.ExpiresAt.IsZero() {
 		current := &kernel.Queue{Durable: !t.Volatile(), Type: q.Type, AutoDelete: q.AutoDelete, Arguments: q.Arguments}
+		if keptForReaders(t) && !q.Durable {
+			current.Durable = false
+		}
 		if err := c.sameQueue(q, current); err != nil {
 			return err
 		}

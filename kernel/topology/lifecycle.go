@@ -26,7 +26,13 @@ func newTopicID() (id kernel.TopicID) {
 
 // durable reports whether a topic is meant to survive a restart. In a cluster a non-durable
 // queue is replicated too, but is not offered as a log.
-func durable(t *kernel.Topic) bool { return !t.Volatile() && (t.Queue == nil || t.Queue.Durable) }
+func durable(t *kernel.Topic) bool {
+	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
+}
+
+// keptForReaders reports whether a topic has had readers other than its queue. They must neither
+// make the declaration of a non-durable queue fail, nor lose the topic through it.
+func keptForReaders(t *kernel.Topic) bool { return t.QueueDeleted || t.Fetched }
 
 // IsTemporary reports whether a topic is deleted with its last reader, or unless
 // it is declared in time.
@@ -213,7 +219,7 @@ func (c *Client) KeepAsLog(name string) error {
 }
 
 // NeedsFetchMark reports whether MarkFetched would change t.
-func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched }
+func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched && durable(t) }
 
 // MarkFetched sets kernel.Topic.Fetched on topics that a Kafka consumer reads, and makes
 // provisional ones permanent. It ignores missing topics. The caller checks permissions.
