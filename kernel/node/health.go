@@ -45,6 +45,13 @@ func (n *Node) watchAlarms() {
 // lowOnDisk returns the disk status reported to peers.
 func (n *Node) lowOnDisk() bool { return n.Alarms.Load().LowDisk.On }
 
+// volatileLow reports whether the in-memory group has no disk space for its backlog.
+func (n *Node) volatileLow() bool {
+	n.diskState.mu.Lock()
+	defer n.diskState.mu.Unlock()
+	return n.diskState.low[volatileGroup]
+}
+
 // disk returns the free bytes of the data directory's volume and the alarm threshold.
 func (n *Node) disk() (free, floor int64) {
 	if list := n.Replicas(); len(list) > 0 {

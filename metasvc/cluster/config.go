@@ -50,6 +50,9 @@ type Config struct {
 	Leaders *Leaders
 	// Low reports whether this node is low on disk space. It may be nil.
 	Low func() bool
+	// VolatileLow reports whether this node's in-memory group has no disk space for its backlog.
+	// It implies Low, and may be nil.
+	VolatileLow func() bool
 	// Slow reports whether recent log writes on this node were too slow for a leader. It
 	// may be nil.
 	Slow func() bool

@@ -421,6 +421,7 @@ func (mgr *Manager) info() *Info {
 	self := mgr.Self()
 	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: mgr.sequence,
 		Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Low: mgr.low(), Slow: mgr.slow(), Joining: !mgr.joinDone(), Stopping: mgr.stopping.Load(), Placed: mgr.placed.Load()}
+	info.VolatileLow = mgr.cfg.VolatileLow != nil && mgr.cfg.VolatileLow()
 	if mgr.cfg.Clock != nil {
 		info.Clock = mgr.cfg.Clock()
 	}

@@ -121,6 +121,17 @@ func TestDiskShortage(t *testing.T) {
 	}
 }
 
+// TestLowInMemoryGroupBlocksOtherNodes checks that a node that leads no data group is reported
+// only while its in-memory group needs the disk.
+func TestLowInMemoryGroupBlocksOtherNodes(t *testing.T) {
+	for _, backlog := range []bool{false, true} {
+		v := &view{self: "0", state: &catalog.State{}, infos: map[string]*Info{"0": {}, "1": {Node: "1", Low: true, VolatileLow: backlog}}}
+		if got := v.diskShortage().Leader != ""; got != backlog {
+			t.Errorf("with a backlog: %v: got shortage %v, want %v", backlog, got, backlog)
+		}
+	}
+}
+
 // TestLeadershipReturnsToPreferredNode checks that the preferred leader takes over again after
 // a restart, but not while it lacks segments.
 func TestLeadershipReturnsToPreferredNode(t *testing.T) {

@@ -102,6 +102,7 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 // DiskShortage describes the data groups that cannot take publishes for lack of disk space.
 type DiskShortage struct {
 	// Leader is the ID of another node that leads a group and is low on disk space, or "".
+	// A node's in-memory group counts while it needs the disk.
 	Leader string
 	// Short of a group's Voters are low on disk space or unreachable, which leaves no quorum.
 	// Both are 0 if there is no such group.
@@ -117,6 +118,11 @@ func (mgr *Manager) DiskShortage() (s DiskShortage) {
 }
 
 func (v *view) diskShortage() (s DiskShortage) {
+	for id, info := range v.infos {
+		if id != v.self && info.GetVolatileLow() {
+			s.Leader = max(s.Leader, v.name(id)) // the same one on every call
+		}
+	}
 	for _, d := range v.dataGroups() {
 		g, leader := v.group(d.ID)
 		if leader != v.self && v.infos[leader].GetLow() {

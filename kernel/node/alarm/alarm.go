@@ -126,7 +126,7 @@ func (a *Monitor) deriveDisk(now *Snapshot) {
 	case now.LowDisk.On && a.leads:
 		now.Disk = now.LowDisk
 	case a.lowLeader != "":
-		now.Disk = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("node %s leads a data group and is low on disk space", a.lowLeader)}
+		now.Disk = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("node %s leads a data group or holds a backlog of in-memory queues, and is low on disk space", a.lowLeader)}
 	default:
 		now.Disk = State{}
 	}

@@ -106,9 +106,10 @@ type Info struct {
 	Reach         int32                  `protobuf:"varint,13,opt,name=reach,proto3" json:"reach,omitempty"`       // number of peers with connectivity in both directions
 	Attached      bool                   `protobuf:"varint,14,opt,name=attached,proto3" json:"attached,omitempty"` // groups and dropped are valid
 	Groups        []*GroupInfo           `protobuf:"bytes,15,rep,name=groups,proto3" json:"groups,omitempty"`
-	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`  // deleted replicas; only group, term and last are set
-	Placed        *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`    // set by the catalog leader
-	Joining       bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"` // waits for its place in the Raft groups
+	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`                             // deleted replicas; only group, term and last are set
+	Placed        *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`                               // set by the catalog leader
+	Joining       bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"`                            // waits for its place in the Raft groups
+	VolatileLow   bool                   `protobuf:"varint,19,opt,name=volatile_low,json=volatileLow,proto3" json:"volatile_low,omitempty"` // the in-memory group has no disk space for its backlog
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -265,6 +266,13 @@ func (x *Info) GetPlaced() *Placed {
 func (x *Info) GetJoining() bool {
 	if x != nil {
 		return x.Joining
+	}
+	return false
+}
+
+func (x *Info) GetVolatileLow() bool {
+	if x != nil {
+		return x.VolatileLow
 	}
 	return false
 }
@@ -1057,7 +1065,7 @@ var File_metasvc_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\xf5\x04\n" +
+	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\x98\x05\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1077,7 +1085,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06groups\x18\x0f \x03(\v2\x1a.trivium.cluster.GroupInfoR\x06groups\x124\n" +
 	"\adropped\x18\x10 \x03(\v2\x1a.trivium.cluster.GroupInfoR\adropped\x12/\n" +
 	"\x06placed\x18\x11 \x01(\v2\x17.trivium.cluster.PlacedR\x06placed\x12\x18\n" +
-	"\ajoining\x18\x12 \x01(\bR\ajoining\x1a<\n" +
+	"\ajoining\x18\x12 \x01(\bR\ajoining\x12!\n" +
+	"\fvolatile_low\x18\x13 \x01(\bR\vvolatileLow\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbc\x02\n" +
