@@ -467,3 +467,21 @@ func TestKafkaReaderDoesNotLockOutNonDurableQueue(t *testing.T) {
 		equal(t, "records after its deletion", full.fetch(t, name), "order")
 	}
 }
+
+func TestKafkaTopicAcceptsNonDurableQueue(t *testing.T) {
+	name := harness.Name("orders")
+	harness.Must(t, full.produce(t, name, "order"))
+	ch := full.channel(t)
+	for range 2 {
+		q, err := ch.QueueDeclare(name, false, false, false, false, nil)
+		if err != nil || q.Messages != 1 {
+			t.Fatalf("non-durable declaration: got %d messages and error %v, want 1", q.Messages, err)
+		}
+	}
+	harness.Must(t, full.produce(t, name, "next"))
+	equal(t, "messages of the queue", full.drain(t, name), "order", "next")
+	equal(t, "records under the non-durable queue", full.fetch(t, name), "order", "next")
+	_, err := ch.QueueDelete(name, false, false, false)
+	harness.Must(t, err)
+	equal(t, "records after its deletion", full.fetch(t, name), "order", "next")
+}

@@ -30,9 +30,10 @@ func durable(t *kernel.Topic) bool {
 	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
 }
 
-// keptForReaders reports whether a topic has had readers other than its queue. They must neither
-// make the declaration of a non-durable queue fail, nor lose the topic through it.
-func keptForReaders(t *kernel.Topic) bool { return t.QueueDeleted || t.Fetched }
+// keptForReaders reports whether a topic was created as one, or has had readers other than its
+// queue. Its clients must neither make the declaration of a non-durable queue fail, nor lose the
+// topic through it.
+func keptForReaders(t *kernel.Topic) bool { return t.Log || t.QueueDeleted || t.Fetched }
 
 // IsTemporary reports whether a topic is deleted with its last reader, or unless
 // it is declared in time.

@@ -437,9 +437,7 @@ func TestAdoptTopic(t *testing.T) {
 	for i := range 10 {
 		p.ToTopic("log", fmt.Sprint(i))
 	}
-	_, err := c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: "log"})
-	brokertest.WantCode(t, err, kernel.CodePrecondition)
-	_, err = c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: "log", Exclusive: true})
+	_, err := c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: "log", Exclusive: true})
 	brokertest.WantCode(t, err, kernel.CodeLocked)
 	if info := brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log", Durable: true}); info.Ready != 10 {
 		t.Errorf("%+v", info)
@@ -455,6 +453,26 @@ func TestAdoptTopic(t *testing.T) {
 		t.Error(err)
 	}
 	brokertest.WantCode(t, c.DeleteTopic(brokertest.Soon(t), "log"), kernel.CodeNotFound)
+}
+
+func TestTopicUnderNonDurableQueueSurvivesRestart(t *testing.T) {
+	dir := t.TempDir()
+	b := brokertest.Open(t, dir)
+	c := brokertest.Connect(t, b)
+	if _, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+		t.Fatal(err)
+	}
+	brokertest.NewPublisher(t, c).ToTopic("log", "record")
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log"})
+	brokertest.Close(t, b)
+
+	c = brokertest.Connect(t, brokertest.Open(t, dir))
+	if kt, ok := c.Topic("log"); !ok || kt.Retention != kernel.RetainWeek {
+		t.Fatalf("after the restart: got topic %+v, want one with a retention of a week", kt)
+	}
+	if info := brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log"}); info.Ready != 1 {
+		t.Errorf("after the restart: got %d messages, want 1", info.Ready)
+	}
 }
 
 // TestRewind checks that a rewound group keeps its consumers, resumes at the new offset
