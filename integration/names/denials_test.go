@@ -80,6 +80,23 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 	}
 }
 
+func TestHTTPDenialsForTagOrVHostAreLoggedAndCounted(t *testing.T) {
+	b, u := ownBroker(t), unlimitedUser(t)
+	put(t, "vhosts/other", object{})
+	for i, c := range []struct{ method, path, logged string }{
+		{http.MethodGet, "users", "administrator"},
+		{http.MethodDelete, "policies/%2F/p", "policymaker"},
+		{http.MethodGet, "queues/other", "other"},
+		{http.MethodDelete, "connections/username/anna", "anna"},
+	} {
+		status := u.request(t, c.method, c.path, nil)
+		if got := metric(t, denials("http")); status != http.StatusUnauthorized || got != i+1 {
+			t.Fatalf("%s %s: got status %d and %d denials, want 401 and %d", c.method, c.path, status, got, i+1)
+		}
+		awaitLog(t, b, "permission denied", string(u), c.logged)
+	}
+}
+
 func TestAuditLogIgnoresLogLevel(t *testing.T) {
 	b := ownBroker(t, "--log-level", "error")
 	put(t, "users/anna", object{"password": "secret", "tags": ""})

@@ -116,12 +116,17 @@ func (c *Client) denied(err error) error {
 
 // reportDenial counts and logs a denial, for all protocols.
 func (s *Service) reportDenial(id kernel.Identity, info *kernel.ConnectionInfo, d *denial) {
-	s.cfg.Traffic.Of(info.Protocol).Denied.Add(1)
 	e := d.error.(*kernel.Error)
-	s.denials.Write(users.Denial{
+	s.ReportDenial(users.Denial{
 		By:     users.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
 		Tenant: id.Tenant, Client: info.ClientID, Permission: d.permission, Kind: e.Object, Name: e.Name,
 	})
+}
+
+// ReportDenial counts and logs a denial that a protocol decided itself.
+func (s *Service) ReportDenial(d users.Denial) {
+	s.cfg.Traffic.Of(d.By.Protocol).Denied.Add(1)
+	s.denials.Write(d)
 }
 
 // AllowEnter is MayEnter for a client that connects.

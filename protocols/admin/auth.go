@@ -111,18 +111,30 @@ func (c *call) requireRole(l role) error {
 	case c.hasRole(l):
 		return nil
 	case l == roleNodeAdministrator:
-		return unauthorised("this action requires the administrator tag")
+		return c.denyTag(kernel.TagAdministrator, "this action requires the administrator tag")
 	case l == roleNodeMonitoring:
-		return unauthorised("this action requires the monitoring or administrator tag")
+		return c.denyTag(kernel.TagMonitoring, "this action requires the monitoring or administrator tag")
 	case !c.hasRole(roleManagement):
-		return unauthorised("Not management user")
+		return c.denyTag(kernel.TagManagement, "Not management user")
 	case l == roleMonitoring:
-		return unauthorised("Not monitor user")
+		return c.denyTag(kernel.TagMonitoring, "Not monitor user")
 	case l == rolePolicymaker:
-		return unauthorised("Not policymaker")
+		return c.denyTag(kernel.TagPolicymaker, "Not policymaker")
 	default:
-		return unauthorised("Not administrator user")
+		return c.denyTag(kernel.TagAdministrator, "Not administrator user")
 	}
+}
+
+// denyTag is deny for a request that needs a tag.
+func (c *call) denyTag(tag, reason string) error {
+	return c.deny(users.Denial{Permission: tag, Kind: "path", Name: c.r.URL.EscapedPath()}, reason)
+}
+
+// deny counts and logs a denial of the request, and returns the error for the client.
+func (c *call) deny(d users.Denial, reason string) error {
+	d.By = users.Actor{User: c.user.Name, Peer: remoteOf(c.r), Protocol: protocol}
+	c.s.topology.ReportDenial(d)
+	return unauthorised(reason)
 }
 
 // checkVHost checks that the user has access to vhost. Monitoring users may read from any.
@@ -137,7 +149,7 @@ func (c *call) checkVHost(vhost string) error {
 	if c.hasAccess(vhost) || reads && c.hasRole(roleMonitoring) {
 		return nil
 	}
-	return unauthorised("User not authorised to access virtual host")
+	return c.deny(users.Denial{Tenant: vhost, Permission: "any", Kind: "vhost", Name: vhost}, "User not authorised to access virtual host")
 }
 
 // hasAccess reports whether the user has permissions in vhost.

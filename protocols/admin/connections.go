@@ -140,7 +140,7 @@ func (c *call) connection() (*statuspb.Connection, error) {
 		c.markMissing(missing)
 		return nil, errNotFound
 	case !c.canSeeConnection(found[0]):
-		return nil, unauthorised("User not authorised to access object")
+		return nil, c.denyTag(kernel.TagMonitoring, "User not authorised to access object")
 	}
 	return found[0], nil
 }
@@ -170,7 +170,7 @@ func deleteConnection(c *call) error {
 // deleteUserConnections is DELETE /api/connections/username/{user}.
 func deleteUserConnections(c *call) error {
 	if !c.hasRole(roleAdministrator) && c.args[0] != c.user.Name { // even if there are no such connections
-		return unauthorised("User not authorised to access object")
+		return c.denyTag(kernel.TagAdministrator, "User not authorised to access object")
 	}
 	for _, x := range connectionOfUser(c) {
 		if err := c.closeConnection(x); err != nil && err != errNotFound {
@@ -183,7 +183,7 @@ func deleteUserConnections(c *call) error {
 // closeConnection lets administrators close any connection, and other users their own.
 func (c *call) closeConnection(x *statuspb.Connection) error {
 	if !c.hasRole(roleAdministrator) && string(x.User) != c.user.Name {
-		return unauthorised("User not authorised to access object")
+		return c.denyTag(kernel.TagAdministrator, "User not authorised to access object")
 	}
 	err := c.s.status.CloseConnection(c.r.Context(), kernel.ConnectionID(x.Id), c.reason())
 	if err != nil && !kernel.Unserved(err) {

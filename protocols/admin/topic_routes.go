@@ -136,7 +136,7 @@ func putTopicRoute(c *call) error {
 	body.Name = c.args[1]
 	body.User = cmp.Or(body.User, c.user.Name)
 	if body.User != c.user.Name && !c.hasRole(roleAdministrator) {
-		return unauthorised("Only an administrator may set a route for another user")
+		return c.denyTag(kernel.TagAdministrator, "Only an administrator may set a route for another user")
 	}
 	r := body.route()
 	auditOf(c.r).add(routeFields(&r))
