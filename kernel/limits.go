@@ -29,6 +29,8 @@ type Limits struct {
 	DeadLetter         bool
 	DeadLetterExchange string
 	DeadLetterKey      *string
+	// DeadLetterAuthor is Policy.Author if a policy sets the exchange or the key.
+	DeadLetterAuthor string
 	// AtLeastOnce keeps a record until a queue accepts its dead letter. Otherwise an
 	// unroutable dead letter is dropped.
 	AtLeastOnce bool

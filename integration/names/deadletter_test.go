@@ -257,3 +257,110 @@ func TestShareAddressNeedsWriteOnDeadLetterExchange(t *testing.T) {
 		t.Error("the declaration succeeded, want it refused without write on the dead-letter exchange")
 	}
 }
+
+func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
+	slow.Skip(t)
+	ownBroker(t)
+	exchange := func(t *testing.T, kind string, args amqp.Table) string {
+		name := harness.Name("x")
+		harness.Must(t, full.channel(t).ExchangeDeclare(name, kind, true, false, false, false, args))
+		return name
+	}
+	delayed := exchange(t, "x-delayed-message", amqp.Table{"x-delayed-type": "fanout"})
+	harness.Must(t, full.channel(t).ExchangeBind("amq.topic", "", delayed, false, nil))
+	harness.Must(t, full.channel(t).ExchangeBind("amq.topic", "", "amq.fanout", false, nil))
+
+	// The policy applies to a queue with the arguments in queue, or to an exchange if that is nil.
+	for way, c := range map[string]struct {
+		queue      amqp.Table
+		key, value string
+	}{
+		"dead-letter exchange":         {amqp.Table{}, "dead-letter-exchange", "amq.topic"},
+		"dead-letter routing key":      {amqp.Table{"x-dead-letter-exchange": "amq.topic"}, "dead-letter-routing-key", "door"},
+		"delayed dead-letter exchange": {amqp.Table{}, "dead-letter-exchange", delayed},
+		"alternate exchange":           {nil, "alternate-exchange", "amq.topic"},
+		"bound alternate exchange":     {nil, "alternate-exchange", "amq.fanout"},
+		"delayed alternate exchange":   {nil, "alternate-exchange", delayed},
+	} {
+		t.Run(way, func(t *testing.T) {
+			ch, author := full.channel(t), policymaker(t)
+			entry := exchange(t, "fanout", nil)
+			target := entry
+			if c.queue != nil {
+				target = harness.Name("source")
+				c.queue["x-message-ttl"] = 0
+				harness.Must(t, full.declare(t, target, c.queue))
+				harness.Must(t, ch.QueueBind(target, "", entry, false, nil))
+			}
+			device := full.subscriber(t, "door", true)
+			send := func(key, body string) {
+				harness.PublishConfirmed(t, ch, entry, key, amqp.Publishing{Body: []byte(body), Headers: amqp.Table{"x-delay": 10}})
+			}
+			author.grant(t, notTopic)
+			author.setPolicy(t, target, object{c.key: c.value})
+
+			denied := metric(t, deniedDeadLetters)
+			want := []string{"marker"}
+			send("door", "denied")
+			if c.queue != nil {
+				awaitMetric(t, deniedDeadLetters, denied+1)
+			} else {
+				// An ordinary binding needs no permission, and shows that the delay is over.
+				parked := harness.Name("parked")
+				harness.Must(t, full.declare(t, parked, nil))
+				harness.Must(t, ch.QueueBind(parked, parked, "amq.topic", false, nil))
+				deliveries, err := ch.Consume(parked, "", true, false, false, false, nil)
+				harness.Must(t, err)
+				send(parked, "ordinary")
+				harness.Receive(t, deliveries)
+			}
+			full.publish(t, "door", "marker")
+			equal(t, "messages without the permission", device.await(t, want...), want...)
+
+			author.grant(t, ".*")
+			if c.queue != nil {
+				want = append(want, "denied")
+				device.await(t, want...)
+			}
+			send("door", "allowed")
+			want = append(want, "allowed")
+			equal(t, "messages with the permission", device.await(t, want...), want...)
+		})
+	}
+}
+
+func TestPolicyNeedsWriteOfItsAuthorOnSharedName(t *testing.T) {
+	slow.Skip(t)
+	ownBroker(t)
+	author := policymaker(t)
+	author.grant(t, `^amq\.topic$`)
+	harness.Must(t, full.declare(t, "payroll", nil))
+	worker := full.subscriber(t, "$queue/payroll", true)
+	harness.Must(t, full.declare(t, "source", nil))
+	definition := object{"message-ttl": 0, "dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "payroll"}
+	author.setPolicy(t, "source", definition)
+	harness.Must(t, full.enqueue(t, "source", "raise"))
+	awaitMetric(t, deniedDeadLetters, 1)
+
+	// An administrator's policy has the operator's rights, whatever its own permissions are.
+	put(t, "users/"+string(author), object{"password": string(author), "tags": "administrator"})
+	author.setPolicy(t, "source", definition)
+	equal(t, "queue payroll", worker.await(t, "raise"), "raise")
+}
+
+// policymaker is unlimitedUser with the policymaker tag.
+func policymaker(t *testing.T) user {
+	t.Helper()
+	u := unlimitedUser(t)
+	put(t, "users/"+string(u), object{"password": string(u), "tags": "policymaker"})
+	return u
+}
+
+// setPolicy sets a policy for the queue or exchange of a name.
+func (u user) setPolicy(t *testing.T, name string, definition object) {
+	t.Helper()
+	status := u.request(t, http.MethodPut, "policies/%2F/"+name, object{"pattern": "^" + name + "$", "definition": definition})
+	if status >= 300 {
+		t.Fatalf("setting policy %s: got status %d, want success", name, status)
+	}
+}

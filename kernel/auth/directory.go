@@ -78,6 +78,14 @@ func (r *Rights) Subject() (user, clientID string, all bool) {
 	return r.user, r.client, r.all
 }
 
+// Other returns another user's permissions from the directory of r, or nil if r is nil.
+func (r *Rights) Other(user, tenant string) *Rights {
+	if r == nil {
+		return nil
+	}
+	return r.dir.Rights(user, tenant, "")
+}
+
 // May reports whether the action is allowed on the named resource.
 func (r *Rights) May(act kernel.Action, name string) bool {
 	return r != nil && int(act) < len(r.acts) && (r.all || r.acts[act].match(name))

@@ -76,6 +76,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 		l.DeadLetter = p.DeadLetter
 		l.DeadLetterExchange = p.DeadLetterExchange
 		l.DeadLetterKey = p.DeadLetterKey
+		l.DeadLetterAuthor = p.DeadLetterAuthor
 	case q != nil && !kernel.IsReply(t.Name):
 		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(policy.Declared(q), q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {

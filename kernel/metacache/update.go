@@ -213,7 +213,11 @@ func (u *update) loadPolicies(t *Tenant, d *draft) {
 
 // withAlternate gives an exchange the alternate exchange that its policy names.
 func withAlternate(table *routing.Table, set *policy.Set, exchange string) *routing.Table {
-	v, _ := policy.Value(set.Exchange(exchange), policy.AlternateExchange)
-	alternate, _ := v.(string)
-	return table.SetAlternate(exchange, alternate)
+	p := set.Exchange(exchange)
+	v, ok := policy.Value(p, policy.AlternateExchange)
+	if !ok {
+		return table.SetAlternate(exchange, routing.Alternate{})
+	}
+	name, _ := v.(string)
+	return table.SetAlternate(exchange, routing.Alternate{Exchange: name, Tenant: p.Tenant, Author: p.Author})
 }

@@ -22,7 +22,7 @@ func (e Effective) Limits(own kernel.Limits, kq *kernel.Queue) kernel.Limits {
 			number(&own, a.Name, v, declared)
 		case string:
 			if !declared {
-				choice(&own, a.Name, v)
+				e.choice(&own, a.Name, v)
 			}
 		}
 	}
@@ -80,14 +80,17 @@ func Milliseconds(ms int64) time.Duration {
 	return time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
 }
 
-func choice(l *kernel.Limits, name, v string) {
+// choice applies a text setting. Operator policies cannot set a dead letter's address.
+func (e Effective) choice(l *kernel.Limits, name, v string) {
 	switch name {
 	case Overflow:
 		l.Overflow, _ = OverflowOf(v)
 	case DeadLetterExchange:
 		l.DeadLetter, l.DeadLetterExchange = true, v
+		l.DeadLetterAuthor = e.Policy.Author
 	case DeadLetterKey:
 		l.DeadLetterKey = &v
+		l.DeadLetterAuthor = e.Policy.Author
 	case DeadLetterStrategy:
 		l.AtLeastOnce = v == "at-least-once"
 	}

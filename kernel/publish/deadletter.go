@@ -38,6 +38,11 @@ func (s *Service) publishDeadLetters(f *store.DeadLetterBatch) {
 	cancel()
 	t, ok := s.cfg.View.Tenant(f.Address.Tenant)
 	from := s.cfg.Topology.DeadLetterSender(f.Address)
+	// The author comes from the batch, like the exchange: the view may have another policy by now.
+	if author := f.Limits.DeadLetterAuthor; author != "" {
+		from.Tenant = f.Address.Tenant
+		from.Authors = []string{author}
+	}
 	for i := range f.Letters {
 		switch {
 		case stale && !f.Last:
@@ -83,7 +88,7 @@ func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f
 	}
 	var delayed []target
 	if len(m.Delayed) > 0 {
-		delayed = s.holdBack(table, &m, &l.record, l.key, l.more, from)
+		delayed = s.holdBack(table, &m, &l.record, l.key, l.more)
 	}
 	switch {
 	case len(m.Topics) > 0 || len(delayed) > 0:
@@ -93,7 +98,7 @@ func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f
 	case state.Held: // even if the subscriber that it was denied has since disconnected
 		f.Hold(i)
 	case !f.Refused && wouldRoute(table, l.exchange, msg, l.deaths):
-		s.reportDeniedDeadLetter(t.Name(), from.Declarer, metacache.QueueName(f.Address), l.exchange, l.key)
+		s.reportDeniedDeadLetter(t.Name(), from.Declarer, from.Authors, metacache.QueueName(f.Address), l.exchange, l.key)
 		f.Hold(i)
 	case !cycle && f.Limits.AtLeastOnce && !f.Last:
 		s.retryDeadLetter(f, i)
@@ -122,14 +127,14 @@ func wouldRoute(table *routing.Table, exchange string, msg routing.Message, deat
 }
 
 // reportDeniedDeadLetter counts and logs a dead letter that is kept because the permissions of
-// user leave it without a target. Call it once per dead letter.
-func (s *Service) reportDeniedDeadLetter(tenant, user, queue, exchange, key string) {
+// user or of the authors of policies leave it without a target. Call it once per dead letter.
+func (s *Service) reportDeniedDeadLetter(tenant, user string, authors []string, queue, exchange, key string) {
 	s.deadLettersDenied.Add(1)
 	s.deadLetterRetries.Add(1)
 	if s.denials.Admit(&users.Denial{By: users.Actor{User: user}, Tenant: tenant, Name: queue}) {
 		s.cfg.Logger.Warn().Str("vhost", tenant).Str("queue", queue).Str("user", user).Str("exchange", exchange).
-			Str("routing_key", key[:min(len(key), kernel.MaxName)]).
-			Msg("permission denied: the queue's declarer may not write to the target of a dead letter; the message is kept and retried")
+			Str("routing_key", key[:min(len(key), kernel.MaxName)]).Strs("policy_authors", authors).
+			Msg("permission denied: the queue's declarer or a policy's author may not write to the target of a dead letter; the message is kept and retried")
 	}
 }
 

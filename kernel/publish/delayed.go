@@ -54,6 +54,7 @@ type delayEnvelope struct {
 	user, client string
 	unrestricted bool
 	deadLetter   bool
+	authors      []string // topology.Sender.Authors
 	// denied counts how often permissions left the dead letter without a target.
 	denied uint64
 }
@@ -65,6 +66,10 @@ func (e *delayEnvelope) appendTo(b []byte) []byte {
 	b = codec.AppendUint(codec.AppendString(b, e.exchange), uint64(len(e.keys)))
 	for _, key := range e.keys {
 		b = codec.AppendString(b, key)
+	}
+	b = codec.AppendUint(b, uint64(len(e.authors)))
+	for _, author := range e.authors {
+		b = codec.AppendString(b, author)
 	}
 	return b
 }
@@ -85,7 +90,19 @@ func readDelayEnvelope(v *kernel.View) (e delayEnvelope, ok bool) {
 	for range r.Count() {
 		e.keys = append(e.keys, r.String())
 	}
+	for range r.Count() {
+		e.authors = append(e.authors, r.String())
+	}
 	return e, string(name) == headerDelayed && r.Done() == nil && len(e.keys) > 0
+}
+
+func (e *delayEnvelope) setSender(from topology.Sender) {
+	e.user, e.client, e.unrestricted = from.Rights.Subject()
+	if from.DeadLetter {
+		e.user = from.Declarer
+	}
+	e.deadLetter = from.DeadLetter
+	e.authors = from.Authors
 }
 
 // enter schedules the message's next level, counted from the given time, and returns
@@ -101,17 +118,13 @@ func (e *delayEnvelope) enter(from int64) (level int) {
 
 // holdBack returns an append for each delayed exchange that holds back a message.
 // Their records alias r.
-func (s *Service) holdBack(table *routing.Table, m *routing.Match, r *kernel.Record, key string, more []string, from topology.Sender) (targets []target) {
+func (s *Service) holdBack(table *routing.Table, m *routing.Match, r *kernel.Record, key string, more []string) (targets []target) {
 	topic, ok := table.Topic(kernel.Delay, routing.DelayTopic)
 	if !ok { // it is created with the first delayed exchange, and deleted only with the tenant
 		return nil
 	}
 	now := kernel.Millis() + 1 // rounded up
-	e := delayEnvelope{due: now + m.Delay, keys: append([]string{key}, more...), ttl: -1, deadLetter: from.DeadLetter}
-	e.user, e.client, e.unrestricted = from.Rights.Subject()
-	if from.DeadLetter {
-		e.user = from.Declarer
-	}
+	e := delayEnvelope{due: now + m.Delay, keys: append([]string{key}, more...), ttl: -1}
 	level := e.enter(now)
 
 	headers := make([]kernel.Header, 1, 1+len(r.Headers))
@@ -135,6 +148,7 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, r *kernel.Rec
 		x, _, _ := table.Exchange(exchange)
 		e.exchange = exchange
 		e.created = x.Created
+		e.setSender(m.DelayedSenders[i].(topology.Sender))
 		headers[0] = kernel.Header{Key: headerDelayed, Value: e.appendTo(nil)}
 		targets = append(targets, s.levelTarget(topic, level, &kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Headers: headers}))
 	}

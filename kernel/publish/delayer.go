@@ -249,7 +249,7 @@ func (d *delayer) move(list []delayedMessage) bool {
 	appends := make([]delayedAppend, 0, len(list))
 	router := dynamic{s: d.s}
 	var last *delayedMessage
-	var from topology.Sender
+	from := topology.Sender{Tenant: d.t.Name()}
 	for i := range list {
 		m := &list[i]
 		if now-m.leave > maxDelayLag {
@@ -266,6 +266,7 @@ func (d *delayer) move(list []delayedMessage) bool {
 			}
 		}
 		from.DeadLetter = m.deadLetter
+		from.Authors = m.authors
 		appends = d.release(m, now, &router, from, appends)
 	}
 	for len(appends) > 0 {
@@ -301,7 +302,7 @@ func (d *delayer) nextLevel(m *delayedMessage) delayedAppend {
 // it without a target.
 func (d *delayer) keepDenied(m *delayedMessage, now int64, deaths []kernel.Death) delayedAppend {
 	if m.denied == 0 && len(deaths) > 0 {
-		d.s.reportDeniedDeadLetter(d.t.Name(), m.user, deaths[0].Queue, m.exchange, m.keys[0])
+		d.s.reportDeniedDeadLetter(d.t.Name(), m.user, m.authors, deaths[0].Queue, m.exchange, m.keys[0])
 	}
 	m.leave = now
 	m.due = now + deniedDelay<<min(m.denied, deniedDoublings)

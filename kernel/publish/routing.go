@@ -253,7 +253,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: missesQueue(exchange, m)}
 	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	if len(m.Delayed) > 0 {
-		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More, d.msg.Sender.(topology.Sender))
+		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More)
 	}
 	d.msg.Release()
 	// A publish to ExchangeTopic may be retained under its name.

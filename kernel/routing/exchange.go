@@ -36,7 +36,7 @@ type bucket = pmap.Map[*edge]
 type exchange struct {
 	kernel.Exchange
 	kind      kernel.ExchangeType // RoutingType
-	alternate string              // where to go when no binding matches, "" = nowhere
+	alternate Alternate
 	count     int
 	all       bucket           // of types that look at all bindings
 	keys      pmap.Map[bucket] // direct, by key

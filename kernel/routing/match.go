@@ -2,6 +2,7 @@ package routing
 
 import (
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"unsafe"
@@ -19,6 +20,8 @@ type Sender interface {
 	// MayUseKey reports whether its topic permission at kernel.ExchangeTopic
 	// allows a routing key.
 	MayUseKey(key string) bool
+	// WithAuthor returns a Sender that also needs the permissions of a policy's author.
+	WithAuthor(tenant, author string) Sender
 }
 
 // Message is the input to routing.
@@ -60,6 +63,8 @@ const keepFields = 256
 func (m *Message) mayEnter(t *Topic) bool {
 	return t.Visible() && !t.Isolated && (t.Auto || m.Sender == nil || m.Sender.MayWrite(t.Name))
 }
+
+func (m *Message) setSender(s Sender) { m.Sender = s }
 
 func (m *Message) keys() int { return 1 + len(m.More) }
 
@@ -140,11 +145,20 @@ type Match struct {
 	// Their bindings were not followed.
 	Delayed []string
 	Delay   int64
+	// DelayedSenders holds the Sender with which the message reached each of Delayed.
+	DelayedSenders []Sender
 
 	topics    set[*Topic]
 	live      set[*Subscription]
 	exchanges set[*exchange]
 	work      []*exchange
+	redirects []redirect
+}
+
+// redirect is an alternate exchange from a user's policy that has yet to be visited.
+type redirect struct {
+	exchange string
+	sender   Sender // includes the policy's author
 }
 
 // Release drops references to the matches but keeps the buffers.
@@ -164,6 +178,10 @@ func (m *Match) reset() {
 	m.live.reset()
 	m.exchanges.reset()
 	m.work = m.work[:0]
+	clear(m.DelayedSenders)
+	m.DelayedSenders = m.DelayedSenders[:0]
+	clear(m.redirects)
+	m.redirects = m.redirects[:0]
 }
 
 // Key matches by exchange and routing key alone. ok is false if the exchange is missing.
@@ -224,7 +242,7 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	m.exchanges.add(e)
 	m.work = append(m.work, e)
-	t.traverse(m, msg)
+	atTopic := t.traverse(m, msg)
 	if m.Dynamic {
 		return
 	}
@@ -232,6 +250,8 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	if topics == nil || !m.exchanges.has(topics) || msg.forged() {
 		return
 	}
+	defer msg.setSender(msg.Sender)
+	msg.Sender = atTopic
 	for i := range msg.keys() {
 		name, ok := msg.topicName(i)
 		if !ok {
@@ -245,8 +265,10 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 }
 
 // traverse visits each exchange reachable from m.work once. One without a matching
-// binding continues at its alternate.
-func (t *Table) traverse(m *Match, msg *Message) {
+// binding continues at its alternate. It returns the Sender with which the message reached
+// kernel.ExchangeTopic, if it did.
+func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
+	defer msg.setSender(msg.Sender)
 	var e *exchange
 	matched, forged := 0, msg.forged()
 	take := func(b *edge) {
@@ -269,32 +291,53 @@ func (t *Table) traverse(m *Match, msg *Message) {
 			t.subscribers(m, topic.Name, msg.Sender)
 		}
 	}
-	for len(m.work) > 0 {
+	for len(m.work) > 0 || t.enterRedirect(m, msg) {
 		e = m.work[len(m.work)-1]
 		m.work = m.work[:len(m.work)-1]
-		if forged && e.Name == kernel.ExchangeTopic {
-			continue
+		if e.Name == kernel.ExchangeTopic {
+			if forged {
+				continue
+			}
+			atTopic = msg.Sender
 		}
 		if e.Type == kernel.Delayed {
 			if msg.Record == nil {
 				m.Dynamic = true
-				return
+				return nil
 			}
 			m.Delay = msg.delay()
 			if m.Delay > 0 {
 				m.Delayed = append(m.Delayed, e.Name)
+				m.DelayedSenders = append(m.DelayedSenders, msg.Sender)
 				continue
 			}
 		}
 		matched = 0
 		if !e.match(msg, take) {
 			m.Dynamic = true
-			return
+			return nil
 		}
-		if matched == 0 && e.alternate != "" && !(msg.System && e.Name == kernel.ExchangeTopic) {
-			t.enter(m, e.alternate)
+		switch to := e.alternate; {
+		case matched > 0 || to.Exchange == "" || msg.System && e.Name == kernel.ExchangeTopic:
+		case to.Author == "" || msg.Sender == nil:
+			t.enter(m, to.Exchange)
+		default:
+			m.redirects = append(m.redirects, redirect{to.Exchange, msg.Sender.WithAuthor(to.Tenant, to.Author)})
 		}
 	}
+	return atTopic
+}
+
+// enterRedirect queues the next of m.redirects and gives msg its sender. It returns false if none
+// is left. Redirects come last, so that an author's permissions do not restrict what the message
+// also reaches without the policy.
+func (t *Table) enterRedirect(m *Match, msg *Message) bool {
+	for len(m.work) == 0 && len(m.redirects) > 0 {
+		msg.Sender = m.redirects[0].sender
+		t.enter(m, m.redirects[0].exchange)
+		m.redirects = slices.Delete(m.redirects, 0, 1)
+	}
+	return len(m.work) > 0
 }
 
 // enter queues an exchange unless it was already visited.

@@ -183,7 +183,7 @@ func (t *Table) PutExchange(x kernel.Exchange) *Table {
 	}
 	e.Exchange = x
 	e.kind = x.RoutingType()
-	e.alternate = x.Text(kernel.ArgAlternate)
+	e.alternate = Alternate{Exchange: x.Text(kernel.ArgAlternate)}
 	c.exchanges = c.exchanges.Put(x.Name, e)
 	return &c
 }
@@ -308,15 +308,21 @@ func bindingID(b *kernel.Binding) string {
 	return target(b) + "\x00" + string(kernel.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments))
 }
 
-// SetAlternate says where messages go that no binding of an exchange matches, ""
-// = nowhere. The exchange's own argument comes before it.
-func (t *Table) SetAlternate(exchange, alternate string) *Table {
+// Alternate says where messages go that no binding of an exchange matches.
+type Alternate struct {
+	Exchange string // empty for nowhere
+	// Tenant and Author are those of the kernel.Policy that names Exchange, if one does.
+	Tenant, Author string
+}
+
+// SetAlternate sets the alternate of an exchange, unless its own argument names one.
+func (t *Table) SetAlternate(exchange string, alternate Alternate) *Table {
 	old, ok := t.exchanges.Get(exchange)
 	if !ok {
 		return t
 	}
 	if own := old.Text(kernel.ArgAlternate); own != "" {
-		alternate = own
+		alternate = Alternate{Exchange: own}
 	}
 	if old.alternate == alternate {
 		return t

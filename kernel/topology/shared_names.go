@@ -1,11 +1,13 @@
 package topology
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/metacache"
+	"github.com/trivium-mq/trivium/kernel/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -30,22 +32,51 @@ type Sender struct {
 	// DeadLetter marks the sender of dead letters. No publish has checked its permission on an
 	// exchange, so it needs write on kernel.ExchangeTopic wherever it crosses from there to MQTT.
 	DeadLetter bool
+	// Authors lists the users whose policies redirected the message; see kernel.Policy.Author.
+	// Each needs the permissions in Tenant that a dead letter's declarer needs.
+	Authors []string
+	Tenant  string
 }
 
 // MayWrite implements routing.Sender.
-func (s Sender) MayWrite(name string) bool { return s.Rights.May(kernel.Write, name) }
+func (s Sender) MayWrite(name string) bool {
+	return s.Rights.May(kernel.Write, name) && s.authorsMay(mayWrite, name)
+}
 
 // MayPublish implements routing.Sender.
 func (s Sender) MayPublish(name string) bool {
-	return s.Rights.May(kernel.Write, kernel.ExchangeTopic) && s.Rights.MayName(kernel.Write, name)
+	return mayPublish(s.Rights, name) && s.authorsMay(mayPublish, name)
 }
 
 // MayUseKey implements routing.Sender.
 func (s Sender) MayUseKey(key string) bool {
+	name := kernel.NameOfKey(key)
 	if s.DeadLetter {
-		return s.MayPublish(kernel.NameOfKey(key))
+		return s.MayPublish(name)
 	}
-	return s.Rights.MayName(kernel.Write, kernel.NameOfKey(key))
+	return s.Rights.MayName(kernel.Write, name) && s.authorsMay(mayPublish, name)
+}
+
+// WithAuthor implements routing.Sender.
+func (s Sender) WithAuthor(tenant, author string) routing.Sender {
+	s.Tenant = tenant
+	s.Authors = append(slices.Clip(s.Authors), author)
+	return s
+}
+
+func (s Sender) authorsMay(may func(*auth.Rights, string) bool, name string) bool {
+	for _, author := range s.Authors {
+		if !may(s.Rights.Other(author, s.Tenant), name) {
+			return false
+		}
+	}
+	return true
+}
+
+func mayWrite(r *auth.Rights, name string) bool { return r.May(kernel.Write, name) }
+
+func mayPublish(r *auth.Rights, name string) bool {
+	return r.May(kernel.Write, kernel.ExchangeTopic) && r.MayName(kernel.Write, name)
 }
 
 // Sender returns the current permissions of the client's user for routing.

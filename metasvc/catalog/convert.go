@@ -389,6 +389,7 @@ func encodePolicy(v *kernel.Policy) *pb.Policy {
 	return &pb.Policy{
 		Tenant: []byte(v.Tenant), Name: []byte(v.Name), Operator: v.Operator, Pattern: []byte(v.Pattern),
 		ApplyTo: []byte(v.ApplyTo), Priority: int64(v.Priority), Definition: pb.NewArguments(v.Definition),
+		Author: []byte(v.Author),
 	}
 }
 
@@ -396,7 +397,7 @@ func decodePolicy(m *pb.Policy) kernel.Policy {
 	return kernel.Policy{
 		Tenant: string(m.Tenant), Name: string(m.Name), Operator: m.Operator, Pattern: string(m.Pattern),
 		ApplyTo: kernel.PolicyTarget(m.ApplyTo), Priority: int(m.Priority),
-		Definition: pb.KernelArguments(m.Definition),
+		Definition: pb.KernelArguments(m.Definition), Author: string(m.Author),
 	}
 }
 

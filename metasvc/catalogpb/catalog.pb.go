@@ -2202,6 +2202,7 @@ type Policy struct {
 	ApplyTo       []byte                 `protobuf:"bytes,5,opt,name=apply_to,json=applyTo,proto3" json:"apply_to,omitempty"`
 	Priority      int64                  `protobuf:"zigzag64,6,opt,name=priority,proto3" json:"priority,omitempty"`
 	Definition    []*Argument            `protobuf:"bytes,7,rep,name=definition,proto3" json:"definition,omitempty"`
+	Author        []byte                 `protobuf:"bytes,8,opt,name=author,proto3" json:"author,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2281,6 +2282,13 @@ func (x *Policy) GetPriority() int64 {
 func (x *Policy) GetDefinition() []*Argument {
 	if x != nil {
 		return x.Definition
+	}
+	return nil
+}
+
+func (x *Policy) GetAuthor() []byte {
+	if x != nil {
+		return x.Author
 	}
 	return nil
 }
@@ -2825,7 +2833,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bexchange\x18\x03 \x01(\fR\bexchange\x12\x1c\n" +
 	"\tconfigure\x18\x04 \x01(\fR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x05 \x01(\fR\x05write\x12\x12\n" +
-	"\x04read\x18\x06 \x01(\fR\x04read\"\xdc\x01\n" +
+	"\x04read\x18\x06 \x01(\fR\x04read\"\xf4\x01\n" +
 	"\x06Policy\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -2835,7 +2843,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bpriority\x18\x06 \x01(\x12R\bpriority\x129\n" +
 	"\n" +
 	"definition\x18\a \x03(\v2\x19.trivium.catalog.ArgumentR\n" +
-	"definition\"\xef\x01\n" +
+	"definition\x12\x16\n" +
+	"\x06author\x18\b \x01(\fR\x06author\"\xef\x01\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12 \n" +

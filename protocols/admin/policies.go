@@ -86,6 +86,9 @@ func putPolicy(operator bool) handler {
 		if err != nil {
 			return err
 		}
+		if !c.hasRole(roleAdministrator) { // an administrator could grant itself any permission
+			p.Author = c.user.Name
+		}
 		auditOf(c.r).add(c.s.policyFields(&p))
 		_, absent := c.s.topology.Policy(p.Tenant, operator, p.Name)
 		if err := c.s.topology.PutPolicy(c.r.Context(), p); err != nil {

@@ -224,6 +224,7 @@ type Limits struct {
 	Stream             bool                   `protobuf:"varint,14,opt,name=stream,proto3" json:"stream,omitempty"`
 	SingleActive       bool                   `protobuf:"varint,15,opt,name=single_active,json=singleActive,proto3" json:"single_active,omitempty"`
 	ConsumerTimeout    int64                  `protobuf:"varint,16,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"`
+	DeadLetterAuthor   []byte                 `protobuf:"bytes,17,opt,name=dead_letter_author,json=deadLetterAuthor,proto3" json:"dead_letter_author,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -368,6 +369,13 @@ func (x *Limits) GetConsumerTimeout() int64 {
 		return x.ConsumerTimeout
 	}
 	return 0
+}
+
+func (x *Limits) GetDeadLetterAuthor() []byte {
+	if x != nil {
+		return x.DeadLetterAuthor
+	}
+	return nil
 }
 
 // PartitionSpec describes a partition.
@@ -1783,7 +1791,7 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\rtombstone_age\x18\x04 \x01(\x03R\ftombstoneAge\x12\x1b\n" +
 	"\tflush_age\x18\x05 \x01(\x03R\bflushAge\x12\x1f\n" +
 	"\vflush_bytes\x18\x06 \x01(\x03R\n" +
-	"flushBytes\"\xc2\x04\n" +
+	"flushBytes\"\xf0\x04\n" +
 	"\x06Limits\x12\x1f\n" +
 	"\vmessage_ttl\x18\x01 \x01(\x12R\n" +
 	"messageTtl\x12\x18\n" +
@@ -1804,7 +1812,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x06quorum\x18\r \x01(\bR\x06quorum\x12\x16\n" +
 	"\x06stream\x18\x0e \x01(\bR\x06stream\x12#\n" +
 	"\rsingle_active\x18\x0f \x01(\bR\fsingleActive\x12)\n" +
-	"\x10consumer_timeout\x18\x10 \x01(\x03R\x0fconsumerTimeoutB\x12\n" +
+	"\x10consumer_timeout\x18\x10 \x01(\x03R\x0fconsumerTimeout\x12,\n" +
+	"\x12dead_letter_author\x18\x11 \x01(\fR\x10deadLetterAuthorB\x12\n" +
 	"\x10_dead_letter_key\"w\n" +
 	"\rPartitionSpec\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x126\n" +
