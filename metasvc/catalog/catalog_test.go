@@ -164,6 +164,16 @@ func TestEndProcess(t *testing.T) {
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
+func TestFencedOrEndedProcessHasLostItsLease(t *testing.T) {
+	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, RegisterProcess{"c"},
+		FenceProcess{1, true}, FenceProcess{2, true}, FenceProcess{2, false}, EndProcess{3}, FenceProcess{3, false})
+	for id, want := range map[kernel.ProcessID]bool{1: true, 2: false, 3: true, 4: false} {
+		if got := s.LeaseLost(id); got != want {
+			t.Errorf("LeaseLost(%d) = %v, want %v", id, got, want)
+		}
+	}
+}
+
 // TestCreationRevisions checks that an update keeps the creation revision and a recreation
 // does not.
 func TestCreationRevisions(t *testing.T) {
@@ -264,7 +274,8 @@ func ops(t *rapid.T) []Op {
 		case 11:
 			return RegisterProcess{n}
 		case 12:
-			return EndProcess{kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))}
+			id := kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))
+			return rapid.SampledFrom([]Op{EndProcess{id}, FenceProcess{id, true}, FenceProcess{id, false}}).Draw(t, "op")
 		case 13:
 			return PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b", n}, Bootstrap: n, Ready: true, Pinned: true}}
 		case 14:

@@ -73,14 +73,16 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_ForgetNodes{ForgetNodes: &kernelpb.Empty{}}
 	case RegisterProcess:
 		m.Op = &pb.Op_RegisterProcess{RegisterProcess: []byte(op.Node)}
+	case FenceProcess:
+		m.Op = &pb.Op_FenceProcess{FenceProcess: &pb.Process{Id: uint32(op.ID), Fenced: op.Fenced}}
 	case EndProcess:
 		m.Op = &pb.Op_EndProcess{EndProcess: uint32(op.ID)}
 	case PutDataGroup:
 		m.Op = &pb.Op_PutDataGroup{PutDataGroup: encodeDataGroup(&op.Group)}
 	case putRemoved:
 		m.Op = &pb.Op_RemovedNode{RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number}}
-	case process:
-		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.id), Node: []byte(op.node)}}
+	case Process:
+		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.ID), Node: []byte(op.Node), Fenced: op.Fenced}}
 	default:
 		panic("catalog: an op must be passed by value")
 	}
@@ -146,6 +148,8 @@ func decodeOp(m *pb.Op) Op {
 		return ForgetNodes{}
 	case *pb.Op_RegisterProcess:
 		return RegisterProcess{string(m.RegisterProcess)}
+	case *pb.Op_FenceProcess:
+		return FenceProcess{ID: kernel.ProcessID(m.FenceProcess.Id), Fenced: m.FenceProcess.Fenced}
 	case *pb.Op_EndProcess:
 		return EndProcess{kernel.ProcessID(m.EndProcess)}
 	case *pb.Op_PutDataGroup:
@@ -153,7 +157,7 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_RemovedNode:
 		return putRemoved{RemovedNode{string(m.RemovedNode.Id), string(m.RemovedNode.Raft), m.RemovedNode.Number}}
 	case *pb.Op_Process:
-		return process{kernel.ProcessID(m.Process.Id), string(m.Process.Node)}
+		return Process{ID: kernel.ProcessID(m.Process.Id), Node: string(m.Process.Node), Fenced: m.Process.Fenced}
 	}
 	return nil
 }

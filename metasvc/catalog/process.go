@@ -6,10 +6,18 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// process is a running process. As an op it restores the process from a snapshot.
-type process struct {
-	id   kernel.ProcessID
-	node string
+// Process is a running process. As an op it restores the process from a snapshot.
+type Process struct {
+	ID   kernel.ProcessID
+	Node string // Raft ID
+	// Fenced is set while the process can hold no lease, because it has failed to renew one.
+	Fenced bool
+}
+
+// FenceProcess sets or clears Process.Fenced. A process that has ended is not an error.
+type FenceProcess struct {
+	ID     kernel.ProcessID
+	Fenced bool
 }
 
 // RegisterProcess issues a new process ID, returned in Result.Process, to the node with the
@@ -28,13 +36,23 @@ func (op RegisterProcess) apply(s *State, res *Result) error {
 	s.endProcessOf(op.Node, res)
 	s.lastProcess++
 	res.Process = s.lastProcess
-	_ = process{res.Process, op.Node}.apply(s, res)
+	_ = Process{ID: res.Process, Node: op.Node}.apply(s, res)
 	return res.changed(op)
 }
 
-func (p process) apply(s *State, _ *Result) error {
-	s.processes = s.processes.Put(numberKey(uint32(p.id)), p)
+func (p Process) apply(s *State, _ *Result) error {
+	s.processes = s.processes.Put(numberKey(uint32(p.ID)), p)
 	return nil
+}
+
+func (op FenceProcess) apply(s *State, res *Result) error {
+	p, ok := s.processes.Get(numberKey(uint32(op.ID)))
+	if !ok || p.Fenced == op.Fenced {
+		return nil
+	}
+	p.Fenced = op.Fenced
+	_ = p.apply(s, res)
+	return res.changed(op)
 }
 
 func (op EndProcess) apply(s *State, res *Result) error {
@@ -48,9 +66,9 @@ func (s *State) endProcess(id kernel.ProcessID, res *Result) {
 }
 
 func (s *State) endProcessOf(node string, res *Result) {
-	s.processes.Each(func(p process) {
-		if p.node == node {
-			s.endProcess(p.id, res)
+	s.processes.Each(func(p Process) {
+		if p.Node == node {
+			s.endProcess(p.ID, res)
 		}
 	})
 }
@@ -58,12 +76,12 @@ func (s *State) endProcessOf(node string, res *Result) {
 // Process returns the Raft ID of the node of a running process.
 func (s *State) Process(id kernel.ProcessID) (node string, ok bool) {
 	p, ok := s.processes.Get(numberKey(uint32(id)))
-	return p.node, ok
+	return p.Node, ok
 }
 
 // Processes calls fn for every running process and the Raft ID of its node, by ID.
 func (s *State) Processes(fn func(id kernel.ProcessID, node string)) {
-	s.processes.Each(func(p process) { fn(p.id, p.node) })
+	s.processes.Each(func(p Process) { fn(p.ID, p.Node) })
 }
 
 // ProcessEnded reports whether a process has ended. It is false for an ID that was issued
@@ -71,6 +89,15 @@ func (s *State) Processes(fn func(id kernel.ProcessID, node string)) {
 func (s *State) ProcessEnded(id kernel.ProcessID) bool {
 	return id != 0 && id <= s.lastProcess && !s.processes.Has(numberKey(uint32(id)))
 }
+
+// ProcessFenced reports whether a process is running and fenced.
+func (s *State) ProcessFenced(id kernel.ProcessID) bool {
+	p, _ := s.processes.Get(numberKey(uint32(id)))
+	return p.Fenced
+}
+
+// LeaseLost reports whether a process is fenced or has ended.
+func (s *State) LeaseLost(id kernel.ProcessID) bool { return s.ProcessFenced(id) || s.ProcessEnded(id) }
 
 // numberKey returns a map key that sorts numerically.
 func numberKey(n uint32) string { return string(binary.BigEndian.AppendUint32(nil, n)) }

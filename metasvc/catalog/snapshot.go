@@ -38,7 +38,7 @@ func (s *State) Write(w io.Writer) error {
 	// Each object follows those that it refers to.
 	s.Nodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
-	s.processes.Each(func(p process) { put(p) })
+	s.processes.Each(func(p Process) { put(p) })
 	s.dataGroups.Each(func(g *DataGroup) { put(PutDataGroup{*g}) })
 	s.Tenants(func(t *kernel.Tenant) { putCreated(PutTenant{*t}, s.TenantCreated(t.Name)) })
 	s.Users(func(u *kernel.User) { putCreated(PutUser{*u}, s.UserCreated(u.Name)) })

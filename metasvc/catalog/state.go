@@ -78,7 +78,7 @@ type State struct {
 	removed pmap.Map[*RemovedNode] // by Raft ID
 
 	lastProcess kernel.ProcessID
-	processes   pmap.Map[process]    // running ones, by ID
+	processes   pmap.Map[Process]    // running ones, by ID
 	dataGroups  pmap.Map[*DataGroup] // by ID
 	partitions  pmap.Map[int]        // by location
 

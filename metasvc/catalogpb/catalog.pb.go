@@ -204,6 +204,7 @@ type Op struct {
 	//	*Op_DropNode
 	//	*Op_ForgetNodes
 	//	*Op_RegisterProcess
+	//	*Op_FenceProcess
 	//	*Op_EndProcess
 	//	*Op_PutDataGroup
 	//	*Op_RemovedNode
@@ -505,6 +506,15 @@ func (x *Op) GetRegisterProcess() []byte {
 	return nil
 }
 
+func (x *Op) GetFenceProcess() *Process {
+	if x != nil {
+		if x, ok := x.Op.(*Op_FenceProcess); ok {
+			return x.FenceProcess
+		}
+	}
+	return nil
+}
+
 func (x *Op) GetEndProcess() uint32 {
 	if x != nil {
 		if x, ok := x.Op.(*Op_EndProcess); ok {
@@ -673,6 +683,10 @@ type Op_RegisterProcess struct {
 	RegisterProcess []byte `protobuf:"bytes,45,opt,name=register_process,json=registerProcess,proto3,oneof"`
 }
 
+type Op_FenceProcess struct {
+	FenceProcess *Process `protobuf:"bytes,55,opt,name=fence_process,json=fenceProcess,proto3,oneof"` // without the node
+}
+
 type Op_EndProcess struct {
 	EndProcess uint32 `protobuf:"varint,46,opt,name=end_process,json=endProcess,proto3,oneof"`
 }
@@ -749,6 +763,8 @@ func (*Op_DropNode) isOp_Op() {}
 func (*Op_ForgetNodes) isOp_Op() {}
 
 func (*Op_RegisterProcess) isOp_Op() {}
+
+func (*Op_FenceProcess) isOp_Op() {}
 
 func (*Op_EndProcess) isOp_Op() {}
 
@@ -2509,6 +2525,7 @@ type Process struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Node          []byte                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Fenced        bool                   `protobuf:"varint,3,opt,name=fenced,proto3" json:"fenced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2555,6 +2572,13 @@ func (x *Process) GetNode() []byte {
 		return x.Node
 	}
 	return nil
+}
+
+func (x *Process) GetFenced() bool {
+	if x != nil {
+		return x.Fenced
+	}
+	return false
 }
 
 type DataGroup struct {
@@ -2650,7 +2674,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x0eSnapshotHeader\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rnext_producer\x18\x02 \x01(\x03R\fnextProducer\x12!\n" +
-	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\xb5\x0e\n" +
+	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\xf6\x0e\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -2691,7 +2715,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"leave_node\x18* \x01(\fH\x00R\tleaveNode\x12\x1d\n" +
 	"\tdrop_node\x18+ \x01(\fH\x00R\bdropNode\x12:\n" +
 	"\fforget_nodes\x18, \x01(\v2\x15.trivium.kernel.EmptyH\x00R\vforgetNodes\x12+\n" +
-	"\x10register_process\x18- \x01(\fH\x00R\x0fregisterProcess\x12!\n" +
+	"\x10register_process\x18- \x01(\fH\x00R\x0fregisterProcess\x12?\n" +
+	"\rfence_process\x187 \x01(\v2\x18.trivium.catalog.ProcessH\x00R\ffenceProcess\x12!\n" +
 	"\vend_process\x18. \x01(\rH\x00R\n" +
 	"endProcess\x12B\n" +
 	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12A\n" +
@@ -2860,10 +2885,11 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vRemovedNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"-\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"E\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\fR\x04node\"\x83\x01\n" +
+	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
+	"\x06fenced\x18\x03 \x01(\bR\x06fenced\"\x83\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +
@@ -2937,30 +2963,31 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	20, // 19: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
 	20, // 20: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
 	25, // 21: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
-	24, // 22: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	22, // 23: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	23, // 24: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	25, // 25: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
-	4,  // 26: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
-	4,  // 27: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	8,  // 28: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	13, // 29: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	9,  // 30: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	4,  // 31: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	26, // 32: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	27, // 33: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	9,  // 34: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	11, // 35: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	14, // 36: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	17, // 37: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	14, // 38: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	4,  // 39: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	21, // 40: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	23, // 22: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
+	24, // 23: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
+	22, // 24: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	23, // 25: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	25, // 26: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	4,  // 27: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
+	4,  // 28: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
+	8,  // 29: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	13, // 30: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	9,  // 31: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	4,  // 32: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	26, // 33: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	27, // 34: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	9,  // 35: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	11, // 36: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	14, // 37: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	17, // 38: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	14, // 39: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	4,  // 40: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	21, // 41: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -2997,6 +3024,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_DropNode)(nil),
 		(*Op_ForgetNodes)(nil),
 		(*Op_RegisterProcess)(nil),
+		(*Op_FenceProcess)(nil),
 		(*Op_EndProcess)(nil),
 		(*Op_PutDataGroup)(nil),
 		(*Op_RemovedNode)(nil),
