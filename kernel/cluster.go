@@ -18,7 +18,7 @@ const (
 	NodeFollower    NodeState = "follower"    // voter that leads no group
 	NodeCatchingUp  NodeState = "catching up" // leads no group and is fetching segments or log entries
 	NodeLearner     NodeState = "learner"     // votes in no group
-	NodeUnreachable NodeState = "unreachable" // no heartbeat for several seconds
+	NodeUnreachable NodeState = "unreachable" // has not answered a heartbeat for several seconds
 	NodeRefused     NodeState = "refused"     // rejected because its data directory was rolled back
 )
 
@@ -33,6 +33,15 @@ type ClusterNode struct {
 	Version   string
 	Listeners map[string]string // client addresses by listener name
 	Replicas  []ClusterReplica  // of the catalog and the data groups on this node
+	Removal   *NodeRemoval      // nil unless the node is being removed
+}
+
+// NodeRemoval is the progress of a node's removal.
+type NodeRemoval struct {
+	Groups       []uint32 // Raft groups that the node has yet to leave
+	Lag          uint64   // log entries that its replacements have yet to apply
+	MissingBytes int64    // segment bytes that they have yet to fetch
+	Blocked      string   // a failure that may hold up the removal; empty if none is known
 }
 
 // ClusterReplica is a node's part in a Raft group.
@@ -43,6 +52,8 @@ type ClusterReplica struct {
 	FullyReplicated bool   // has every segment file
 	Behind          bool   // the group's leader reports that it lags
 	Applied         uint64 // index; 0 = not known
+	Lag             uint64 // committed entries that it has yet to apply; 0 if the node is unreachable
+	MissingBytes    int64  // size of the segment files that it has yet to fetch
 }
 
 // ClusterGroup is a Raft group as the node that was asked sees it.
@@ -53,12 +64,22 @@ type ClusterGroup struct {
 	Commit   uint64 // index
 	Voters   []string
 	Learners []string
+	Lagging  []string // voters that are unreachable or not caught up
+	Quorum   bool     // it has a leader, and a majority of its voters can store entries
 
 	// The remaining fields are set only for data groups.
 	Replicas []string // node IDs that the catalog assigns; the first is the preferred leader
 	Pinned   bool     // an administrator chose the preferred leader
 	Ready    bool     // new topics may be placed on the group
 }
+
+// Serves reports whether clients may depend on the group. A data group that is still being
+// created holds no data.
+func (g *ClusterGroup) Serves() bool { return g.Group == 0 || g.Ready }
+
+// Survives reports whether a majority of the voters would be caught up if one more of those that
+// are caught up stopped.
+func (g *ClusterGroup) Survives() bool { return 2*(len(g.Voters)-len(g.Lagging)-1) > len(g.Voters) }
 
 // ReplicaChecksum is a checksum of replicated state. Replicas at the same index have
 // equal checksums.

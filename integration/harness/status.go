@@ -33,6 +33,7 @@ type StatusGroup struct {
 	Term     uint64   `json:"term"`
 	Voters   []string `json:"voters"`
 	Learners []string `json:"learners"`
+	Lagging  []string `json:"lagging"`
 	Replicas []string `json:"replicas"` // assigned; the first is the preferred leader
 	Ready    bool     `json:"ready"`
 }
@@ -89,7 +90,7 @@ func (n *Node) request(method, path string, body []byte, out any) error {
 	if resp.StatusCode >= 300 {
 		return fmt.Errorf("%s %s of node %d: %s: %s", method, path, n.ID, resp.Status, b)
 	}
-	if out == nil {
+	if out == nil || resp.StatusCode == http.StatusNoContent {
 		return nil
 	}
 	return json.Unmarshal(b, out)
@@ -107,9 +108,10 @@ func (n *Node) Status() (s Status, err error) {
 	return s, err
 }
 
-// Drain asks the node to transfer all its leaderships to other nodes.
+// Drain asks the node to transfer all its leaderships to other nodes, even if a group needs it
+// for its quorum.
 func (n *Node) Drain() error {
-	return n.request(http.MethodPut, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
+	return n.request(http.MethodPut, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain?force=true", nil, nil)
 }
 
 // Undrain reverses Drain.
@@ -155,9 +157,14 @@ func (n *Node) dataGroup(resource, name string) (uint32, error) {
 	return info.Group, err
 }
 
-// RemoveNode asks n to remove another node from the cluster.
+// RemoveNode asks n to remove another node from the cluster, and waits until it has left.
 func (n *Node) RemoveNode(gone *Node) error {
-	return n.request(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(gone.ID), nil, nil)
+	var pending json.RawMessage
+	err := n.request(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(gone.ID), nil, &pending)
+	if err == nil && pending != nil {
+		err = fmt.Errorf("the removal of node %d has stalled: %s", gone.ID, pending)
+	}
+	return err
 }
 
 // eventually retries until try succeeds. On timeout it returns the last error.
@@ -269,7 +276,7 @@ func (c *Cluster) checkHealthy(s Status) error {
 		unfit[m.Name] = m.Draining || m.Low || m.Slow
 	}
 	for _, g := range s.Groups {
-		good := g.Leader != "" && len(g.Voters) >= min(want, 3)
+		good := g.Leader != "" && len(g.Lagging) == 0 && len(g.Voters) >= min(want, 3)
 		if g.Group != CatalogGroup {
 			good = good && g.Ready && len(g.Learners) == 0 && slices.Equal(g.Voters, slices.Sorted(slices.Values(g.Replicas))) &&
 				(g.Leader == g.Replicas[0] || unfit[g.Replicas[0]])

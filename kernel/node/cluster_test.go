@@ -232,7 +232,9 @@ func TestGrowAndShrink(t *testing.T) {
 	}
 	put(t, c.nodes, 6, "after")
 	for _, i := range []int{0, 3, 4} { // the remaining nodes get back replicas that they have deleted
-		if err := c.nodes[5].Cluster.Remove(t.Context(), strconv.Itoa(i+1), false); err != nil {
+		if pending, err := c.nodes[5].Cluster.Remove(t.Context(), strconv.Itoa(i+1), false, nil); pending != nil {
+			t.Fatalf("the removal of node %d has stalled: %+v", i+1, pending)
+		} else if err != nil {
 			t.Fatal(err)
 		}
 		c.stop(i)

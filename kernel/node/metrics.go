@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
@@ -15,6 +16,11 @@ type replicaCollector struct{ n *Node }
 
 var (
 	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
+	descLeaving         = newDesc("cluster_removals", "Nodes that are being removed.")
+	descQuorum          = newDesc("raft_quorum", "1 if the group has a leader and a majority of its voters can store entries, as seen from this node.", "data_group")
+	descLagging         = newDesc("raft_voters_lagging", "Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
+	descLag             = newDesc("replica_lag_entries", "Committed log entries that this replica has yet to apply.", "data_group")
+	descMissing         = newDesc("replica_missing_bytes", "Segment bytes that this replica has yet to fetch.", "data_group")
 	descLeads           = newDesc("raft_leader", "1 while this node leads the group.", "data_group")
 	descTerm            = newDesc("raft_term", "Term of the group.", "data_group")
 	descCommitAt        = newDesc("raft_commit_index", "Raft commit index of the group.", "data_group")
@@ -39,7 +45,8 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descMembers, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
+	for _, d := range []*prometheus.Desc{descMembers, descLeaving, descQuorum, descLagging, descLag, descMissing,
+		descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
 		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
@@ -73,16 +80,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	n.collectWAL(ch)
-	reachable, missing := 0, 0
-	for _, m := range n.Members() {
-		if m.Reachable {
-			reachable++
-		} else {
-			missing++
-		}
-	}
-	gauge(descMembers, float64(reachable), "reachable")
-	gauge(descMembers, float64(missing), "missing")
+	n.collectCluster(gauge)
 	collectRaft(ch, strconv.Itoa(metasvc.CatalogGroup), n.Catalog.Raft())
 	for _, r := range n.Replicas() {
 		id, m := strconv.Itoa(int(r.ID)), r.Store.Metrics()
@@ -90,6 +88,36 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descFullyReplicated, flag(r.Store.FullyReplicated()), id)
 		for d, v := range map[*prometheus.Desc]uint64{descPulled: m.Repair.Pulled.Load(), descPulledB: m.Repair.PulledBytes.Load(), descRebased: m.Repair.Rebased.Load(), descLapses: m.Lapses.Load()} {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), id)
+		}
+	}
+}
+
+// collectCluster exports this node's view of the members and of all groups, including those of
+// which it has no replica.
+func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) {
+	var s kernel.ClusterStatus
+	if n.Cluster != nil {
+		s = n.Cluster.Known()
+	}
+	var missing, leaving float64
+	for _, m := range s.Nodes {
+		missing += flag(m.State == kernel.NodeUnreachable || m.State == kernel.NodeRefused)
+		leaving += flag(m.Removal != nil)
+		if m.Name != s.Node {
+			continue
+		}
+		for _, r := range m.Replicas {
+			gauge(descLag, float64(r.Lag), strconv.Itoa(int(r.Group)))
+			gauge(descMissing, float64(r.MissingBytes), strconv.Itoa(int(r.Group)))
+		}
+	}
+	gauge(descMembers, float64(len(s.Nodes))-missing, "reachable")
+	gauge(descMembers, missing, "missing")
+	gauge(descLeaving, leaving)
+	for _, g := range s.Groups {
+		if g.Serves() {
+			gauge(descQuorum, flag(g.Quorum), strconv.Itoa(int(g.Group)))
+			gauge(descLagging, float64(len(g.Lagging)), strconv.Itoa(int(g.Group)))
 		}
 	}
 }

@@ -49,8 +49,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if n.clustered() {
 		err = n.openCluster(ctx, fsys, dir)
 	} else if n.Identity.Cluster == "" { // the first start ended before joining, and clustering is now off
-		n.Identity.Bootstrap()
-		err = datadir.WriteIdentity(fsys, dir, n.Identity)
+		err = n.bootstrapAlone(fsys, dir)
 	}
 	if err != nil {
 		return err
@@ -86,6 +85,16 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	}
 	n.attach(groups)
 	return nil
+}
+
+// bootstrapAlone makes a node that has not joined a cluster a single node, unless it has met a member.
+func (n *Node) bootstrapAlone(fsys vfs.FS, dir string) error {
+	if members := cluster.Others(fsys, dir); len(members) > 0 {
+		return fmt.Errorf("%w: %s is waiting to join the cluster of node %s, but cluster.listen is off: "+
+			"start with --cluster and --join, or empty the directory to run a single node", datadir.ErrCluster, dir, members[0])
+	}
+	n.Identity.Bootstrap()
+	return datadir.WriteIdentity(fsys, dir, n.Identity)
 }
 
 // bootstrapServers returns the initial Raft configuration of a group that this node

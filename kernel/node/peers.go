@@ -72,14 +72,11 @@ func (n *Node) NodeName(raftID string) string {
 	return raftID
 }
 
-// Nodes returns the status of the cluster's nodes, or nil without a cluster. With ask it
-// queries them, which may take a second; otherwise it uses their last heartbeats.
-func (n *Node) Nodes(ask bool) []kernel.ClusterNode {
+// Nodes returns the status of the cluster's nodes according to their last heartbeats, or nil
+// without a cluster.
+func (n *Node) Nodes() []kernel.ClusterNode {
 	if n.Cluster == nil {
 		return nil
-	}
-	if ask {
-		return n.Cluster.Status().Nodes
 	}
 	return n.Cluster.Known().Nodes
 }
@@ -115,7 +112,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity: cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
-		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter,
+		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat,
 		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {

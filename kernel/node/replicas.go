@@ -128,6 +128,7 @@ func (n *Node) clusterGroup(r Replica) *cluster.Replica {
 	return &cluster.Replica{
 		ID: r.ID, Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
 		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
+		MissingBytes:    r.Store.MissingBytes,
 		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },
 		Backup:          func(ctx context.Context, w io.Writer) error { return backup.Send(ctx, n.fs, r.Store, w) },
 		HandOver:        func(ctx context.Context, to string) error { return n.transferTo(ctx, r, to) },

@@ -66,7 +66,7 @@ func encodeOp(op Op) *pb.Op {
 	case DrainNode:
 		m.Op = &pb.Op_DrainNode{DrainNode: &pb.Node{Id: []byte(op.ID), Draining: op.Draining}}
 	case LeaveNode:
-		m.Op = &pb.Op_LeaveNode{LeaveNode: []byte(op.ID)}
+		m.Op = &pb.Op_LeaveNode{LeaveNode: &pb.Node{Id: []byte(op.ID), Leaving: !op.Cancel}}
 	case DropNode:
 		m.Op = &pb.Op_DropNode{DropNode: []byte(op.ID)}
 	case ForgetNodes:
@@ -141,7 +141,7 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_DrainNode:
 		return DrainNode{string(m.DrainNode.Id), m.DrainNode.Draining}
 	case *pb.Op_LeaveNode:
-		return LeaveNode{string(m.LeaveNode)}
+		return LeaveNode{ID: string(m.LeaveNode.Id), Cancel: !m.LeaveNode.Leaving}
 	case *pb.Op_DropNode:
 		return DropNode{string(m.DropNode)}
 	case *pb.Op_ForgetNodes:

@@ -40,9 +40,12 @@ type RemovedNode struct {
 // Raft ID was removed, and CodeLimit at MaxNodes.
 type PutNode struct{ Node Node }
 
-// LeaveNode starts the permanent removal of a member, which then leaves its Raft groups.
-// It fails with CodeNotFound for an unknown member.
-type LeaveNode struct{ ID string }
+// LeaveNode starts the permanent removal of a member, which then leaves its Raft groups, or
+// cancels it. It fails with CodeNotFound for an unknown member.
+type LeaveNode struct {
+	ID     string
+	Cancel bool
+}
 
 // DropNode removes a member that has left its groups, and ends its process. A missing member
 // is not an error.
@@ -98,7 +101,7 @@ func (op DrainNode) apply(s *State, res *Result) error {
 }
 
 func (op LeaveNode) apply(s *State, res *Result) error {
-	return s.changeNode(op.ID, res, func(n *Node) { n.Leaving = true })
+	return s.changeNode(op.ID, res, func(n *Node) { n.Leaving = !op.Cancel })
 }
 
 func (s *State) changeNode(id string, res *Result, change func(*Node)) error {

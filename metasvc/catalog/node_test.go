@@ -59,7 +59,7 @@ func TestNodes(t *testing.T) {
 
 func TestNodesSurviveASnapshot(t *testing.T) {
 	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1", Listeners: []Listener{{"amqp", "x"}}}}, PutNode{Node{ID: "2", Raft: "2-x"}},
-		PutNode{Node{ID: "3", Raft: "3-x"}}, DrainNode{"2", true}, LeaveNode{"2"}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"3"})
+		PutNode{Node{ID: "3", Raft: "3-x"}}, DrainNode{"2", true}, LeaveNode{ID: "2"}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"3"})
 	var file bytes.Buffer
 	if err := s.Write(&file); err != nil {
 		t.Fatal(err)

@@ -470,7 +470,7 @@ func (x *Op) GetDrainNode() *Node {
 	return nil
 }
 
-func (x *Op) GetLeaveNode() []byte {
+func (x *Op) GetLeaveNode() *Node {
 	if x != nil {
 		if x, ok := x.Op.(*Op_LeaveNode); ok {
 			return x.LeaveNode
@@ -668,7 +668,7 @@ type Op_DrainNode struct {
 }
 
 type Op_LeaveNode struct {
-	LeaveNode []byte `protobuf:"bytes,42,opt,name=leave_node,json=leaveNode,proto3,oneof"`
+	LeaveNode *Node `protobuf:"bytes,42,opt,name=leave_node,json=leaveNode,proto3,oneof"`
 }
 
 type Op_DropNode struct {
@@ -2674,7 +2674,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x0eSnapshotHeader\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rnext_producer\x18\x02 \x01(\x03R\fnextProducer\x12!\n" +
-	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\xf6\x0e\n" +
+	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\x8d\x0f\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -2710,9 +2710,9 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"dropPolicy\x122\n" +
 	"\bput_node\x18( \x01(\v2\x15.trivium.catalog.NodeH\x00R\aputNode\x126\n" +
 	"\n" +
-	"drain_node\x18) \x01(\v2\x15.trivium.catalog.NodeH\x00R\tdrainNode\x12\x1f\n" +
+	"drain_node\x18) \x01(\v2\x15.trivium.catalog.NodeH\x00R\tdrainNode\x126\n" +
 	"\n" +
-	"leave_node\x18* \x01(\fH\x00R\tleaveNode\x12\x1d\n" +
+	"leave_node\x18* \x01(\v2\x15.trivium.catalog.NodeH\x00R\tleaveNode\x12\x1d\n" +
 	"\tdrop_node\x18+ \x01(\fH\x00R\bdropNode\x12:\n" +
 	"\fforget_nodes\x18, \x01(\v2\x15.trivium.kernel.EmptyH\x00R\vforgetNodes\x12+\n" +
 	"\x10register_process\x18- \x01(\fH\x00R\x0fregisterProcess\x12?\n" +
@@ -2962,32 +2962,33 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	19, // 18: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
 	20, // 19: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
 	20, // 20: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
-	25, // 21: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
-	23, // 22: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
-	24, // 23: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	22, // 24: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	23, // 25: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	25, // 26: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
-	4,  // 27: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
-	4,  // 28: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	8,  // 29: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	13, // 30: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	9,  // 31: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	4,  // 32: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	26, // 33: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	27, // 34: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	9,  // 35: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	11, // 36: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	14, // 37: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	17, // 38: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	14, // 39: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	4,  // 40: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	21, // 41: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	20, // 21: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
+	25, // 22: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
+	23, // 23: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
+	24, // 24: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
+	22, // 25: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	23, // 26: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	25, // 27: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	4,  // 28: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
+	4,  // 29: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
+	8,  // 30: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	13, // 31: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	9,  // 32: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	4,  // 33: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	26, // 34: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	27, // 35: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	9,  // 36: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	11, // 37: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	14, // 38: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	17, // 39: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	14, // 40: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	4,  // 41: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	21, // 42: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }

@@ -1,11 +1,9 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -14,20 +12,51 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
-// Remove removes a member permanently; its data directory cannot rejoin. It returns once
-// the node's replicas have moved and it has left every group. With force, it proceeds even if
-// no remaining reachable node has all data. It fails with CodePrecondition if the remaining
-// reachable voters of a group are not a quorum.
-func (mgr *Manager) Remove(ctx context.Context, node string, force bool) error {
-	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_REMOVE, Node: []byte(node), Force: force})
+// catchUpWait is how long a drain waits for lagging voters, which may have just restarted.
+const catchUpWait = 3 * time.Second
+
+// Drain marks a node as ineligible for leadership. The node keeps its replicas. Without force,
+// it fails with CodePrecondition if stopping the node would cost a group its quorum.
+func (mgr *Manager) Drain(ctx context.Context, node string, force bool) error {
+	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte(node), Force: force})
 	return err
 }
 
-// Drain marks a node as ineligible for leadership, or clears the mark if undo is set. The
-// node keeps its replicas.
-func (mgr *Manager) Drain(ctx context.Context, node string, undo bool) error {
-	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte(node), Undo: undo})
+// Undrain reverses Drain. It fails with CodePrecondition for a node that is being removed.
+func (mgr *Manager) Undrain(ctx context.Context, node string) error {
+	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_DRAIN, Node: []byte(node), Undo: true})
 	return err
+}
+
+// drain runs on the catalog leader.
+func (mgr *Manager) drain(ctx context.Context, op *clusterpb.Operation) error {
+	c, node := mgr.replicas.Load().Catalog, string(op.Node)
+	m, ok := c.State().Node(node)
+	switch {
+	case !ok:
+		return unknownNode(node)
+	case op.Undo && m.Leaving:
+		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node %s is being removed: cancel that with trivium cluster remove %[1]s --cancel", node)
+	case !op.Undo && !op.Force && (!op.Again || !m.Draining): // a retry must not report a committed drain as refused
+		if err := mgr.awaitStoppable(ctx, m); err != nil {
+			return err
+		}
+	}
+	_, err := c.Do(ctx, catalog.DrainNode{ID: node, Draining: !op.Undo})
+	mgr.wakeReconciler()
+	return err
+}
+
+// awaitStoppable polls the members for up to catchUpWait until no group needs the node.
+func (mgr *Manager) awaitStoppable(ctx context.Context, m *catalog.Node) error {
+	for begun := time.Now(); ; {
+		asked := time.Now()
+		mgr.askAll(ctx, mgr.reachable(), heartbeatTimeout)
+		err := mgr.viewSince(asked).checkStoppable(m)
+		if err == nil || time.Since(begun) >= catchUpWait || !pause(ctx, operatePause) {
+			return err
+		}
+	}
 }
 
 // Move transfers the leadership of the catalog (group 0) or a data group to one of its voters.
@@ -149,87 +178,4 @@ func (mgr *Manager) move(ctx context.Context, g *Replica, node string) error {
 
 func unknownNode(name string) error {
 	return kernel.Errorf(kernel.CodeNotFound, "node", name, "not a member of the cluster")
-}
-
-// remove runs on the catalog leader.
-func (mgr *Manager) remove(ctx context.Context, op *clusterpb.Operation) error {
-	r, node := mgr.replicas.Load(), string(op.Node)
-	m, ok := r.Catalog.State().Node(node)
-	if !ok {
-		if op.Again && mgr.wasRemoved(node) {
-			return nil
-		}
-		return unknownNode(node)
-	}
-	asked := time.Now()
-	mgr.heartbeatAll() // a node that has just failed or does not respond must not count toward the quorum
-	v := mgr.viewSince(asked)
-	errs := []error{v.checkRemovable(metasvc.CatalogGroup, m, op.Force)}
-	for _, d := range v.dataGroups() {
-		if d.Ready {
-			errs = append(errs, v.checkRemovable(d.ID, m, op.Force))
-		}
-	}
-	if err := cmp.Or(errs...); err != nil {
-		return err
-	}
-	if m.Raft == v.self { // the error makes the caller retry at the next leader
-		if err := mgr.transferAway(ctx, v, r.group(metasvc.CatalogGroup)); err != nil {
-			return kernel.Errorf(kernel.CodeUnavailable, "node", node, "failed to transfer leadership before removal: %v", err)
-		}
-		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "leadership was transferred so that the new leader can remove this node: try again")
-	}
-	if _, err := r.Catalog.Do(ctx, catalog.LeaveNode{ID: node}); err != nil {
-		return err
-	}
-	mgr.wakeReconciler()
-	if !mgr.await(ctx, func(s *catalog.State) bool { return s.Removed(m.Raft) }) {
-		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "node is still in a Raft group; the removal continues in the background")
-	}
-	return nil
-}
-
-// heartbeatAll exchanges status with all other members and waits for the results.
-func (mgr *Manager) heartbeatAll() {
-	var work sync.WaitGroup
-	defer work.Wait()
-	for _, p := range mgr.others() {
-		work.Go(func() { mgr.heartbeat(p) })
-	}
-}
-
-// wasRemoved reports whether a node with that ID was removed.
-func (mgr *Manager) wasRemoved(id string) (found bool) {
-	mgr.replicas.Load().Catalog.State().RemovedNodes(func(r *catalog.RemovedNode) { found = found || r.ID == id })
-	return found
-}
-
-// checkRemovable returns an error if a group cannot lose the node. The view must be new,
-// because a configuration change that waits for a dead voter cannot be undone.
-func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
-	g, _ := v.group(group)
-	left := len(g.GetVoters()) - 1
-	alive := 0
-	whole := 0
-	for _, id := range g.GetVoters() {
-		if id != m.Raft {
-			alive, whole = alive+count(v.up(id)), whole+count(v.caughtUp(id, group, nil))
-		}
-	}
-	switch {
-	case g == nil:
-		return v.leaderless(group)
-	case !slices.Contains(g.Voters, m.Raft):
-		return nil
-	case left == 0:
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "node is the last voter in %s", kernel.Location{Group: group})
-	case !v.up(m.Raft) && alive*2 <= left+1: // the leader has lost its quorum and is about to step down
-		return v.leaderless(group)
-	case alive*2 <= left: // force does not apply: the remaining voters must commit the removal
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "of the %d remaining voters in %s only %d are reachable, which is not a quorum, "+
-			"so the removal could not be committed; remove the unreachable nodes first", left, kernel.Location{Group: group}, alive)
-	case whole == 0 && !force:
-		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "no other reachable node has all data of %s", kernel.Location{Group: group})
-	}
-	return nil
 }

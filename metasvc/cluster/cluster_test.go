@@ -206,6 +206,15 @@ func (m *member) stop() {
 	}
 }
 
+// remove removes a node. A removal that stalls counts as an error.
+func (m *member) remove(node string, force bool) error {
+	pending, err := m.node.Remove(m.t.Context(), node, force, nil)
+	if pending != nil {
+		return fmt.Errorf("the removal has stalled: %+v", pending)
+	}
+	return err
+}
+
 func (m *member) address() string { return m.node.Self().Address }
 
 // propose proposes an entry to the data group and waits until the leader applies it.
@@ -344,7 +353,7 @@ func TestThreeNodes(t *testing.T) {
 	propose(t, list...)
 	until(t, "the restarted node catches up", func() bool { return list[2].fsm.applied() >= 2 })
 
-	if err := list[1].node.Remove(t.Context(), "3", false); err != nil {
+	if err := list[1].remove("3", false); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "two voters", func() bool { return votes(list[0], list[1]) })
@@ -424,7 +433,7 @@ func TestDrain(t *testing.T) {
 	until(t, "a transfer to the drained node is rejected", func() bool {
 		return kernel.CodeOf(list[2].node.Move(t.Context(), placedGroup, leader)) == kernel.CodePrecondition
 	})
-	if err := list[2].node.Drain(t.Context(), leader, true); err != nil {
+	if err := list[2].node.Undrain(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "leadership returns to the node", func() bool { return list[0].node.Move(t.Context(), placedGroup, leader) == nil && find() == leader })
@@ -436,7 +445,7 @@ func TestRemovePreservesQuorum(t *testing.T) {
 	list := startThreeNodes(t)
 	list[2].stop()
 	// The removal is rejected even before the failure is detected.
-	if err := list[0].node.Remove(t.Context(), "2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
+	if err := list[0].remove("2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("forced removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
 	until(t, "node 3 is reported unreachable", func() bool {
@@ -449,23 +458,23 @@ func TestRemovePreservesQuorum(t *testing.T) {
 		}
 		return true
 	})
-	if err := list[0].node.Remove(t.Context(), "2", false); kernel.CodeOf(err) != kernel.CodePrecondition {
+	if err := list[0].remove("2", false); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
 	// Force does not help: the remaining node could not commit the change without the
 	// failed one.
-	if err := list[0].node.Remove(t.Context(), "2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
+	if err := list[0].remove("2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("forced removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
-	if err := list[0].node.Remove(t.Context(), "9", false); kernel.CodeOf(err) != kernel.CodeNotFound {
+	if err := list[0].remove("9", false); kernel.CodeOf(err) != kernel.CodeNotFound {
 		t.Error(err)
 	}
-	until(t, "the failed node is removed", func() bool { return list[0].node.Remove(t.Context(), "3", false) == nil })
+	until(t, "the failed node is removed", func() bool { return list[0].remove("3", false) == nil })
 	until(t, "two voters", func() bool { return votes(list[0], list[1]) })
 	// The leader can remove itself.
 	for _, m := range list[:2] {
 		if leads, _ := m.dataGroup.Leader(); leads {
-			if err := m.node.Remove(t.Context(), m.dir.identity.Node, false); err != nil {
+			if err := m.remove(m.dir.identity.Node, false); err != nil {
 				t.Error(err)
 			}
 			break

@@ -45,6 +45,8 @@ type Config struct {
 	// unreachable before its replicas move; 0 means 5 minutes. The catalog leader's values apply.
 	DataGroups, ReplicationFactor int
 	ReplaceAfter                  time.Duration
+	// Heartbeat is the election timeout of the Raft groups.
+	Heartbeat time.Duration
 	// Leaders receives the leaders that peers report. The caller keeps it informed of the
 	// local replicas.
 	Leaders *Leaders
@@ -86,6 +88,8 @@ type Replica struct {
 	// FullyReplicated reports whether the replica has every segment file it has applied
 	// and may be elected. Nil means always.
 	FullyReplicated func() bool
+	// MissingBytes returns the size of the segment files that the replica lacks. It may be nil.
+	MissingBytes func() int64
 	// Segment opens a segment and returns its size in bytes. The segment is not deleted
 	// while it is open. It is nil if the group has no segments.
 	Segment func(id uint64) (Segment, int64, error)

@@ -456,6 +456,9 @@ func (mgr *Manager) groupInfo(g *Replica) *GroupInfo {
 			one.Voters = append(one.Voters, s.ID)
 		}
 	}
+	if g.MissingBytes != nil {
+		one.MissingBytes = g.MissingBytes()
+	}
 	if one.Leads {
 		one.Behind = mgr.rollback.behind(g.ID, g.Raft)
 	}

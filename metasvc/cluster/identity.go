@@ -20,9 +20,9 @@ var (
 	// configured.
 	ErrInsecure = errors.New("cluster: a non-loopback address requires TLS certificates (cluster.ca, cluster.cert, cluster.key)")
 	// ErrBootstrap tells the caller to bootstrap a new cluster: this node is the first
-	// seed, and a majority of the seeds belong to no cluster. A majority is required
-	// because unreachable seeds may be members, and a first seed that lost its disk must
-	// not start a second cluster while they are down.
+	// seed, it has met no member, and a majority of the seeds belong to no cluster. A majority
+	// is required because unreachable seeds may be members, and a first seed that lost its
+	// disk must not start a second cluster while they are down.
 	ErrBootstrap = errors.New("cluster: this node must bootstrap the cluster")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("cluster: closed")

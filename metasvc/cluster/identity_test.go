@@ -136,7 +136,7 @@ func TestStaleCatalogAcceptsRejoinedNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "three voters", func() bool { return votes(list[0], list[1], back) })
-	if err := list[0].node.Remove(t.Context(), "2", false); err != nil {
+	if err := list[0].remove("2", false); err != nil {
 		t.Fatal(err)
 	}
 	list[1].stop()

@@ -42,9 +42,8 @@ type JoinResponse struct {
 // node to their Raft groups. The caller must persist the JoinResponse before opening the
 // groups; until then the join can be repeated.
 //
-// A former member (Config.Former) never bootstraps. Neither does a node without seeds that
-// an existing cluster is trying to contact. Errors are a [*Refusal] (see [Final]) or
-// [ErrBootstrap].
+// A former member (Config.Former) never bootstraps. Neither does a node that has met a member,
+// now or during an earlier start. Errors are a [*Refusal] (see [Final]) or [ErrBootstrap].
 func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 	others, first := mgr.seeds()
 	first = first && mgr.cfg.Former == nil
@@ -69,7 +68,16 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		if mgr.final(err) {
 			return JoinResponse{}, err
 		}
-		if first && !memberAnswered(err) {
+		select {
+		case p := <-mgr.contacted:
+			if err := mgr.peerCache.meet(p); err != nil {
+				return JoinResponse{}, err
+			}
+		default:
+		}
+		if mgr.peerCache.hasMet() {
+			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; to start a new cluster instead, empty its data directory", err)
+		} else if first && !memberAnswered(err) {
 			n := countNonMembers(err)
 			most := n+1 > (len(others)+1)/2
 			if n == len(others) || most && time.Since(start) >= bootstrapAfter {
@@ -113,7 +121,7 @@ func (mgr *Manager) seeds() (others []string, first bool) {
 	return others, first
 }
 
-// errMember wraps an error returned by a cluster member.
+// errMember wraps an error returned by a cluster member, or by a node that has met one.
 type errMember struct{ error }
 
 func (e errMember) Unwrap() error { return e.error }
@@ -175,6 +183,11 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
 	}
 	reply, who, err := call(ctx, mgr, "", address, clusterpb.NodeClient.Join, req)
+	if who.Cluster != "" {
+		if err := mgr.peerCache.meet(peer{Node: who.Node, Raft: who.Raft, Address: who.Address}); err != nil {
+			return JoinResponse{}, "", errMember{err}
+		}
+	}
 	switch {
 	case err == nil && reply.Refused != nil:
 		err = decodeRefusal(reply.Refused, "")
@@ -185,7 +198,7 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret}, "", err
 	}
 	switch {
-	case who.Cluster != "":
+	case who.Cluster != "" || reply.GetMetMember():
 		err = errMember{err}
 	case who.Node != "":
 		err = errNonMember{err}
@@ -202,7 +215,7 @@ func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*cluster
 	leader, err := s.answerJoin(ctx, from, req)
 	switch {
 	case err != nil:
-		return &clusterpb.JoinReply{Refused: encodeRefusal(err)}, nil
+		return &clusterpb.JoinReply{Refused: encodeRefusal(err), MetMember: s.peerCache.hasMet()}, nil
 	case leader != "":
 		return &clusterpb.JoinReply{Leader: leader}, nil
 	}
@@ -222,7 +235,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
 		address, err := mgr.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {
-			return "", &Refusal{Code: transport.CodeNotLeader, Reason: "the cluster has no leader"}
+			return "", &Refusal{Code: transport.CodeNotLeader, Reason: "the catalog has no leader"}
 		}
 		return address, nil
 	}
@@ -446,7 +459,7 @@ func (mgr *Manager) awaitExistingCluster(ctx context.Context) (addresses []strin
 		select {
 		case p := <-mgr.contacted:
 			mgr.log.Warn().Str("peer", p.Node).Str("address", p.Address).Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
-			err = mgr.peerCache.set("", []peer{p})
+			err = mgr.peerCache.meet(p)
 		case <-time.After(bootstrapGuardTime):
 			err = ErrBootstrap
 		case <-ctx.Done():

@@ -67,6 +67,43 @@ func TestFirstSeedBootstraps(t *testing.T) {
 	}
 }
 
+// TestNodeThatMetMemberNeverBootstraps checks that neither a first seed that was refused by a
+// member, nor one whose fellow seed was, bootstraps after a restart while the member is down.
+func TestNodeThatMetMemberNeverBootstraps(t *testing.T) {
+	survivor, err := start(t, newDir("3"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	open := func(d *dir, seeds func(own string) []string) *Manager {
+		l := listen(t, "")
+		n, err := Open(Config{Identity: d.identity, Listener: l, Seeds: seeds(l.Addr().String()), FS: d.disk, Logger: zerolog.Nop()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = n.Close() })
+		return n
+	}
+	met := newDir("3") // the ID of a member, so the join is refused
+	until(t, "the survivor is in its catalog", func() bool { return len(survivor.node.Members()) == 1 })
+	n := open(met, func(own string) []string { return []string{own, survivor.address()} })
+	if _, err := n.Join(t.Context()); !Final(err) {
+		t.Fatalf("Join with the ID of a member: got %v, want a permanent refusal", err)
+	}
+	_ = n.Close()
+	survivor.stop()
+
+	empty := openUnjoined(t, "2", func(string) []string { return nil })
+	restarted := open(met, func(own string) []string { return []string{own, empty.Self().Address} })
+	fresh := openUnjoined(t, "1", func(own string) []string { return []string{own, restarted.Self().Address} })
+	for name, n := range map[string]*Manager{"the restarted node": restarted, "a new first seed beside it": fresh} {
+		ctx, cancel := context.WithTimeout(t.Context(), joinPause)
+		if _, err := n.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Join on %s: got %v, want it to wait", name, err)
+		}
+		cancel()
+	}
+}
+
 // TestJoinWithUnreachableAddress checks that a node cannot join unless its advertised
 // address is reachable.
 func TestJoinWithUnreachableAddress(t *testing.T) {

@@ -50,7 +50,7 @@ type Manager struct {
 	stall        time.Duration // segmentStall
 
 	replicasMu sync.Mutex                       // serializes changes of replicas
-	planning   sync.Mutex                       // serializes changes of the catalog's data groups
+	planning   sync.Mutex                       // serializes changes of the catalog's data groups, and the end of a removal with its cancellation
 	placed     atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
 	joined     atomic.Bool                      // this process was admitted by Join
 	stopping   atomic.Bool                      // see Resign

@@ -41,21 +41,29 @@ func (mgr *Manager) Barrier(ctx context.Context, group uint32) (uint64, error) {
 	return out.GetIndex(), err
 }
 
-// operate runs an operation on the leader of its group, retrying across leader changes.
+// operate runs an operation on the leader of its group, retrying across leader changes. It
+// returns CodeUnknown if an attempt may have succeeded and no later one was answered.
 func (mgr *Manager) operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, operateTime)
 	defer cancel()
+	unknown := false
 	for try, begun := 1, time.Now(); ; try++ {
 		out, err := mgr.operateAt(ctx, op)
-		_, noLeader := errors.AsType[leaderless](err)
-		if noLeader && op.Again { // a leader started the operation and then failed
-			return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v; the operation may still complete when the quorum is restored", err)
-		}
-		unanswered := kernel.CodeOf(err) == kernel.CodeUnknown && time.Since(begun) < leaderTime
-		if !kernel.Unserved(err) || noLeader || try >= minTries && !unanswered || !pause(ctx, operatePause) {
+		if !kernel.Unserved(err) {
 			return out, err
 		}
-		op.Again = true
+		unanswered := kernel.CodeOf(err) == kernel.CodeUnknown
+		unknown = unknown || unanswered
+		_, noLeader := errors.AsType[leaderless](err)
+		retry := !noLeader && (try < minTries || unanswered && time.Since(begun) < leaderTime)
+		switch {
+		case retry && pause(ctx, operatePause):
+			op.Again = true
+		case unknown:
+			return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown, and the operation may still complete; check trivium cluster status: %v", err)
+		default:
+			return nil, err
+		}
 	}
 }
 
@@ -74,7 +82,7 @@ func (mgr *Manager) operateAt(ctx context.Context, op *clusterpb.Operation) (*cl
 	}
 	out, _, err := call(ctx, mgr, leader, address, clusterpb.NodeClient.Operate, op)
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "no response from the leader: %v", err)
+		return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "no response from the leader of %s: %v", kernel.Location{Group: op.Group}, err)
 	}
 	return out, out.Error.Err()
 }
@@ -89,13 +97,13 @@ func (v *view) leaderless(group uint32) error {
 	g, _ := v.group(group)
 	up, including := 0, ""
 	for _, id := range g.GetVoters() {
-		up += count(v.up(id))
+		up += count(v.answers(id))
 		if id == v.self {
 			including = ", including this node"
 		}
 	}
-	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader: of %d voters in %s, %d are reachable%s; "+
-		"changes require a quorum; if the quorum is lost permanently, trivium recover --force-new-cluster continues with one node", len(g.GetVoters()), kernel.Location{Group: group}, up, including)}
+	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "%s has no leader: of its %d voters, %d are reachable%s; "+
+		"changes require a quorum; if the quorum is lost permanently, trivium recover --force-new-cluster continues with one node", kernel.Location{Group: group}, len(g.GetVoters()), up, including)}
 }
 
 // awaitLeader waits until a group has a leader and returns its Raft ID.
@@ -148,10 +156,12 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 	out, err := new(clusterpb.Outcome), error(nil)
 	switch op.Kind {
 	case clusterpb.Operation_REMOVE:
-		err = mgr.remove(ctx, op)
+		if !op.Undo {
+			return mgr.startRemoval(ctx, op)
+		}
+		err = mgr.cancelRemoval(ctx, string(op.Node))
 	case clusterpb.Operation_DRAIN:
-		_, err = r.Catalog.Do(ctx, catalog.DrainNode{ID: string(op.Node), Draining: !op.Undo})
-		mgr.wakeReconciler()
+		err = mgr.drain(ctx, op)
 	case clusterpb.Operation_PIN:
 		out.Index, err = mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return v.pin(op.Target, string(op.Node)) })
 	case clusterpb.Operation_UNPIN:

@@ -28,7 +28,8 @@ type peer struct {
 }
 
 // peerCache persists the addresses of the other members, because a starting node has no
-// catalog yet. It is only a hint: the catalog decides membership.
+// catalog yet. It is only a hint: the catalog decides membership. Before the node has joined,
+// it records the first member that the node has met, which forbids a bootstrap.
 type peerCache struct {
 	fs  vfs.FS
 	dir string
@@ -45,7 +46,8 @@ type peerCacheFile struct {
 }
 
 // openPeerCache loads the cache. A malformed file, or one from another cluster, is
-// ignored: the seeds and the Raft configurations also provide addresses.
+// ignored: the seeds and the Raft configurations also provide addresses. A node that belongs to
+// no cluster keeps any peers, because it may have stopped in the middle of a join.
 func openPeerCache(fsys vfs.FS, dir, cluster string) (*peerCache, error) {
 	b := &peerCache{fs: fsys, dir: dir, cluster: cluster}
 	if fsys == nil {
@@ -55,7 +57,7 @@ func openPeerCache(fsys vfs.FS, dir, cluster string) (*peerCache, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cluster: %s: %w", peerCacheName, err)
 	}
-	if file.Cluster == cluster {
+	if file.Cluster == cluster || cluster == "" {
 		b.peers = file.Peers
 	}
 	return b, nil
@@ -114,6 +116,17 @@ func (b *peerCache) set(cluster string, peers []peer) error {
 	}
 	return nil
 }
+
+// meet records a member of an existing cluster, unless one is known.
+func (b *peerCache) meet(p peer) error {
+	if b.hasMet() {
+		return nil
+	}
+	return b.set("", []peer{p})
+}
+
+// hasMet reports whether any member is known.
+func (b *peerCache) hasMet() bool { return len(b.list()) > 0 }
 
 func (b *peerCache) write() error {
 	return writeFile(b.fs, b.dir, peerCacheName, peerCacheFile{b.cluster, b.peers})

@@ -259,7 +259,7 @@ func (mgr *Manager) recordsStep(v *view) step {
 	for _, c := range v.nodes {
 		// Mark it removed only now: it stops on seeing the mark, and the groups needed it until here.
 		if c.Leaving && members.Committed && !isMember(members, c.Raft) && !v.inDataGroups(c.Raft) {
-			ops = append(ops, catalog.DropNode{ID: c.ID})
+			return func(ctx context.Context) error { return mgr.finishRemoval(ctx, c.ID) }
 		}
 	}
 	if len(ops) == 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -39,7 +40,11 @@ func (mgr *Manager) replace(ctx context.Context, from Identity, f *clusterpb.For
 	}
 	mgr.log.Warn().Str("node", from.Node).Str("was", m.Raft).Str("is", from.Raft).
 		Msg("node reported data corruption; removing it so that it can rejoin as a new member")
-	if err := mgr.remove(ctx, &clusterpb.Operation{Node: []byte(from.Node)}); err != nil {
+	_, err := mgr.startRemoval(ctx, &clusterpb.Operation{Node: []byte(from.Node)})
+	if err == nil && !mgr.await(ctx, func(s *catalog.State) bool { return s.Removed(m.Raft) }) {
+		err = errors.New("it is still in a Raft group")
+	}
+	if err != nil {
 		return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("cannot yet remove node %s to let it rejoin after data corruption: %v", from.Node, err)}
 	}
 	return nil

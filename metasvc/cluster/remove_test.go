@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +38,7 @@ func TestRemoveWithSplitLeadership(t *testing.T) {
 	}
 	lead(a, func(m *member) *raftgroup.Group { return m.dataGroup })
 	lead(b, func(m *member) *raftgroup.Group { return m.catalog.Raft() })
-	if err := b.node.Remove(t.Context(), "1", false); err != nil {
+	if err := b.remove("1", false); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-a.refused; r.Code != transport.CodeRemoved {
@@ -61,7 +62,7 @@ func TestRemoveLastPeer(t *testing.T) {
 	}
 	until(t, "two voters", func() bool { return votes(a, b) })
 	until(t, "the peer is in the peer cache", func() bool { return len(Others(a.dir.disk, "")) == 1 })
-	if err := a.node.Remove(t.Context(), "2", false); err != nil {
+	if err := a.remove("2", false); err != nil {
 		t.Fatal(err)
 	}
 	b.stop()
@@ -88,8 +89,8 @@ func TestRemoveWithoutQuorum(t *testing.T) {
 	})
 	until(t, "the node is not the leader", func() bool { leads, _ := all[0].catalog.Raft().Leader(); return !leads })
 	begin := time.Now()
-	err := all[0].node.Remove(t.Context(), "2", true)
-	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of 3 voters in the catalog, 1 are reachable, including this node") {
+	err := all[0].remove("2", true)
+	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "the catalog has no leader: of its 3 voters, 1 are reachable, including this node") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 3 voters reachable", err)
 	}
 	if !strings.Contains(err.Error(), "recover --force-new-cluster") {
@@ -104,14 +105,53 @@ func TestRemoveWithoutQuorum(t *testing.T) {
 // stops, and leaves no pending removal that would take effect when it returns.
 func TestRemoveFailedNodeOfTwo(t *testing.T) {
 	all := startThreeNodes(t)
-	until(t, "node 3 is removed", func() bool { return all[0].node.Remove(t.Context(), "3", false) == nil })
+	until(t, "node 3 is removed", func() bool { return all[0].remove("3", false) == nil })
 	until(t, "two voters", func() bool { return votes(all[0], all[1]) })
 	all[1].stop()
-	err := all[0].node.Remove(t.Context(), "2", true)
-	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of 2 voters in the catalog, 1 are reachable, including this node") {
+	err := all[0].remove("2", true)
+	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "the catalog has no leader: of its 2 voters, 1 are reachable, including this node") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 2 voters reachable", err)
 	}
 	if m, ok := all[0].catalog.State().Node("2"); !ok || m.Leaving {
 		t.Errorf("node 2 = %+v, want a member that is not leaving", m)
+	}
+}
+
+// TestCancelRemoval checks that a removal that waits for a replacement is visible, and that the
+// node is a voter again after it was canceled.
+func TestCancelRemoval(t *testing.T) {
+	slowtest.Skip(t)
+	all := startThreeNodes(t)
+	incomplete := newDir("4")
+	incomplete.lacks.Store(true) // it cannot be promoted
+	fourth, err := start(t, incomplete, "", all[0].address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "node 4 has joined", fourth.node.joinDone)
+	ended := make(chan error, 1)
+	go func() { ended <- all[1].remove("3", false) }()
+	until(t, "the status shows the removal waiting for the replacement", func() bool {
+		s := all[1].node.Status()
+		r := s.Nodes[2].Removal
+		return r != nil && slices.Contains(r.Groups, placedGroup) && slices.Contains(s.Groups[1].Learners, "4")
+	})
+	if err := all[0].node.Undrain(t.Context(), "3"); kernel.CodeOf(err) != kernel.CodePrecondition {
+		t.Errorf("Undrain during the removal: got %v, want CodePrecondition", err)
+	}
+	if err := all[0].node.CancelRemoval(t.Context(), "3"); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "was canceled") {
+		t.Errorf("Remove: got %v, want an error that says it was canceled", err)
+	}
+	incomplete.lacks.Store(false)
+	until(t, "the data group has settled, and node 3 votes in the catalog", func() bool {
+		s := all[0].node.Status()
+		g := s.Groups[1]
+		return len(g.Learners) == 0 && len(g.Voters) == 3 && len(s.Nodes) == 4 && s.Nodes[2].Removal == nil && slices.Contains(s.Groups[0].Voters, "3")
+	})
+	if err := all[2].node.Refused(); err != nil {
+		t.Errorf("node 3 was refused after the cancellation: %v", err)
 	}
 }

@@ -35,6 +35,9 @@ type watermark struct {
 	index uint64
 	led   uint64 // term in which the peer led this node, so it had all local entries of that term
 	floor uint64 // highest committed index that the peer is known to have had
+
+	heard   time.Time // last acknowledgment
+	current time.Time // last acknowledgment that advanced index or left nothing to send
 }
 
 func newRollbackDetector(n *Manager) *rollbackDetector {
@@ -47,8 +50,10 @@ func (w *rollbackDetector) Acknowledged(group uint32, raftID string, term, index
 		if stored {
 			p.term = max(p.term, term)
 		}
+		p.heard = time.Now()
 		if term > p.in || term == p.in && index > p.index {
 			p.in, p.index = term, index
+			p.current = p.heard
 		}
 	})
 }
@@ -108,16 +113,23 @@ const maxLag = 1000
 // current term.
 func (p *watermark) near(term, last uint64) bool { return p.in == term && p.index+maxLag >= last }
 
-// behind lists the lagging members of a group that this node leads.
+// behind lists the lagging members of a group that this node leads. A member also lags if it has
+// not answered, or has not stored a pending entry, for several seconds.
 func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []string) {
 	term := g.Term()
 	last := g.LastIndex()
 	self := w.node.Self().Raft
+	patience := max(statusTTL, w.node.cfg.Heartbeat)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range g.Servers() {
-		p := w.of[watermarkKey{group, s.ID}]
-		if s.ID != self && !p.near(term, last) {
+		k := watermarkKey{group, s.ID}
+		p, known := w.of[k]
+		if known && p.index >= last {
+			p.current = p.heard
+			w.of[k] = p
+		}
+		if s.ID != self && (!p.near(term, last) || time.Since(p.current) > patience) {
 			list = append(list, s.ID)
 		}
 	}

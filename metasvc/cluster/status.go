@@ -37,14 +37,9 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 		return out
 	}
 	v := mgr.viewSince(since)
-	groups := append([]*catalog.DataGroup{{ID: metasvc.CatalogGroup}}, v.dataGroups()...)
+	groups := v.groups()
 	for _, d := range groups {
-		g, leader := v.group(d.ID)
-		one := kernel.ClusterGroup{Group: d.ID, Leader: v.name(leader), Term: g.GetTerm(), Commit: g.GetCommit(),
-			Voters: v.names(g.GetVoters()), Learners: v.names(g.GetLearners()), Replicas: v.names(d.Replicas), Pinned: d.Pinned, Ready: d.Ready}
-		slices.Sort(one.Voters)
-		slices.Sort(one.Learners)
-		out.Groups = append(out.Groups, one)
+		out.Groups = append(out.Groups, v.describeGroup(d))
 	}
 	for _, c := range v.nodes {
 		one := v.describe(c, groups)
@@ -53,6 +48,24 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 		}
 		out.Nodes = append(out.Nodes, one)
 	}
+	return out
+}
+
+// describeGroup builds a group's status.
+func (v *view) describeGroup(d *catalog.DataGroup) kernel.ClusterGroup {
+	g, leader := v.group(d.ID)
+	voters := v.voters(d)
+	out := kernel.ClusterGroup{Group: d.ID, Leader: v.name(leader), Term: g.GetTerm(), Commit: g.GetCommit(),
+		Voters: v.names(voters), Learners: v.names(g.GetLearners()), Lagging: v.names(v.lagging(d)),
+		Replicas: v.names(d.Replicas), Pinned: d.Pinned, Ready: d.Ready}
+	storing := 0
+	for _, id := range voters {
+		storing += count(v.stores(id, d.ID))
+	}
+	out.Quorum = leader != "" && 2*storing > len(voters)
+	slices.Sort(out.Voters)
+	slices.Sort(out.Learners)
+	slices.Sort(out.Lagging)
 	return out
 }
 
@@ -69,6 +82,9 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 	m := v.member(c)
 	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners,
 		Low: m.Low, Slow: v.infos[c.Raft].GetSlow()}
+	if c.Leaving {
+		out.Removal = v.removal(c)
+	}
 	var leads, votes, lags bool
 	for _, d := range groups {
 		g, leader := v.group(d.ID)
@@ -78,14 +94,15 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 			continue
 		}
 		r := kernel.ClusterReplica{Group: d.ID, Leads: leader == c.Raft, Votes: slices.Contains(g.GetVoters(), c.Raft),
-			FullyReplicated: own.GetFullyReplicated(), Behind: slices.Contains(g.GetBehind(), c.Raft), Applied: own.GetApplied()}
+			FullyReplicated: own.GetFullyReplicated(), Behind: slices.Contains(g.GetBehind(), c.Raft), Applied: own.GetApplied(),
+			Lag: v.lag(c.Raft, d.ID), MissingBytes: own.GetMissingBytes()}
 		leads = leads || r.Leads
 		votes = votes || r.Votes
 		lags = lags || !r.FullyReplicated || r.Behind || assigned && !r.Votes
 		out.Replicas = append(out.Replicas, r)
 	}
 	switch {
-	case !m.Reachable:
+	case !v.answers(c.Raft):
 		out.State = kernel.NodeUnreachable
 	case leads:
 		out.State = kernel.NodeLeader

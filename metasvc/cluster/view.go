@@ -14,6 +14,8 @@ type view struct {
 	nodes []*catalog.Node      // by node ID
 	infos map[string]*Info     // statuses by Raft ID, including this node's
 	at    map[string]time.Time // when they were received
+	// mute holds the nodes that send heartbeats but do not answer those of this node.
+	mute map[string]bool
 }
 
 // view returns the statuses of the last few seconds. Call it only after Attach.
@@ -23,11 +25,12 @@ func (mgr *Manager) view() *view { return mgr.viewSince(time.Now().Add(-statusTT
 func (mgr *Manager) viewSince(since time.Time) *view {
 	own := mgr.info()
 	v := &view{self: own.Raft, state: mgr.replicas.Load().Catalog.State(),
-		infos: map[string]*Info{own.Raft: own}, at: map[string]time.Time{own.Raft: time.Now()}}
+		infos: map[string]*Info{own.Raft: own}, at: map[string]time.Time{own.Raft: time.Now()}, mute: map[string]bool{}}
 	v.state.Nodes(func(c *catalog.Node) {
 		v.nodes = append(v.nodes, c)
 		if a := mgr.peers.get(c.Raft); a.reportedSince(since) {
 			v.infos[c.Raft], v.at[c.Raft] = a.info, a.at
+			v.mute[c.Raft] = a.answered.Before(since)
 		}
 	})
 	return v

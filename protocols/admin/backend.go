@@ -41,7 +41,7 @@ func newBackend(b *broker.Broker) backend {
 // localNode is the part of node.Node that the API uses. It works without a quorum.
 type localNode interface {
 	CurrentAlarms() *alarm.Snapshot
-	Nodes(ask bool) []kernel.ClusterNode
+	Nodes() []kernel.ClusterNode
 	Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error)
 	Backup(ctx context.Context, request kernel.BackupRequest) (kernel.BackupReport, error)
 }
@@ -49,8 +49,11 @@ type localNode interface {
 // clusterAdmin is the part of cluster.Manager that the API uses.
 type clusterAdmin interface {
 	Status() kernel.ClusterStatus
-	Remove(ctx context.Context, node string, force bool) error
-	Drain(ctx context.Context, node string, undo bool) error
+	Remove(ctx context.Context, node string, force bool, report func(*kernel.NodeRemoval)) (pending *kernel.NodeRemoval, err error)
+	StartRemoval(ctx context.Context, node string, force bool) error
+	CancelRemoval(ctx context.Context, node string) error
+	Drain(ctx context.Context, node string, force bool) error
+	Undrain(ctx context.Context, node string) error
 	Move(ctx context.Context, group uint32, node string) error
 	Rebalance(ctx context.Context) error
 }

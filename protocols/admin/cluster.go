@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -17,25 +20,81 @@ func inCluster(fn handler) handler {
 	}
 }
 
-func clusterRemove(c *call) error {
+// force returns the query parameter of that name and adds it to the audit record.
+func (c *call) force() (bool, error) {
 	force := c.r.URL.Query().Get("force")
 	if force != "" && force != "true" && force != "false" {
-		return badRequest("force must be true or false")
+		return false, badRequest("force must be true or false")
 	}
 	auditOf(c.r).add(fields{"force": force == "true"})
-	if err := c.s.cluster.Remove(c.r.Context(), c.args[0], force == "true"); err != nil {
+	return force == "true", nil
+}
+
+// clusterRemove is DELETE /api/cluster/nodes/{node}. It waits while the removal makes progress,
+// and responds with 202 if it stalls.
+func clusterRemove(c *call) error {
+	force, err := c.force()
+	if err != nil {
+		return err
+	}
+	// A removal may take longer than the server's timeouts.
+	conn := http.NewResponseController(c.w)
+	if err := errors.Join(conn.SetReadDeadline(time.Time{}), conn.SetWriteDeadline(time.Time{})); err != nil {
+		return err
+	}
+	report, groups := progressReporter(c.w, c.r), 0
+	pending, err := c.s.cluster.Remove(c.r.Context(), c.args[0], force, func(r *kernel.NodeRemoval) {
+		groups = max(groups, len(r.Groups))
+		report(int64(groups-len(r.Groups)), int64(groups))
+	})
+	switch {
+	case err != nil:
+		return err
+	case pending != nil:
+		writeJSON(c.w, http.StatusAccepted, newRemovalInfo(pending))
+		return nil
+	}
+	return c.noContent()
+}
+
+// clusterStartRemoval is PUT /api/cluster/nodes/{node}/removal.
+func clusterStartRemoval(c *call) error {
+	force, err := c.force()
+	if err != nil {
+		return err
+	}
+	if err := c.s.cluster.StartRemoval(c.r.Context(), c.args[0], force); err != nil {
 		return err
 	}
 	return c.noContent()
 }
 
-func clusterDrain(undo bool) func(*call) error {
-	return func(c *call) error {
-		if err := c.s.cluster.Drain(c.r.Context(), c.args[0], undo); err != nil {
-			return err
-		}
-		return c.noContent()
+// clusterCancelRemoval is DELETE /api/cluster/nodes/{node}/removal.
+func clusterCancelRemoval(c *call) error {
+	if err := c.s.cluster.CancelRemoval(c.r.Context(), c.args[0]); err != nil {
+		return err
 	}
+	return c.noContent()
+}
+
+// clusterDrain is PUT /api/cluster/nodes/{node}/drain.
+func clusterDrain(c *call) error {
+	force, err := c.force()
+	if err != nil {
+		return err
+	}
+	if err := c.s.cluster.Drain(c.r.Context(), c.args[0], force); err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
+// clusterUndrain is DELETE /api/cluster/nodes/{node}/drain.
+func clusterUndrain(c *call) error {
+	if err := c.s.cluster.Undrain(c.r.Context(), c.args[0]); err != nil {
+		return err
+	}
+	return c.noContent()
 }
 
 func clusterMove(c *call) error {
@@ -87,6 +146,22 @@ type clusterNodeInfo struct {
 	Listeners map[string]string    `json:"listeners"`
 	Leads     []uint32             `json:"leads"`
 	Replicas  []clusterReplicaInfo `json:"replicas"`
+	Removal   *removalInfo         `json:"removal,omitempty"`
+}
+
+// removalInfo is the progress of a node's removal; see kernel.NodeRemoval.
+type removalInfo struct {
+	Groups       []uint32 `json:"data_groups"`
+	Lag          uint64   `json:"lag"`
+	MissingBytes int64    `json:"missing_bytes"`
+	Blocked      string   `json:"blocked,omitempty"`
+}
+
+func newRemovalInfo(r *kernel.NodeRemoval) *removalInfo {
+	if r == nil {
+		return nil
+	}
+	return &removalInfo{Groups: append([]uint32{}, r.Groups...), Lag: r.Lag, MissingBytes: r.MissingBytes, Blocked: r.Blocked}
 }
 
 type clusterReplicaInfo struct {
@@ -96,6 +171,8 @@ type clusterReplicaInfo struct {
 	FullyReplicated bool   `json:"fully_replicated"`
 	Behind          bool   `json:"behind"`
 	Applied         uint64 `json:"applied"`
+	Lag             uint64 `json:"lag"`
+	MissingBytes    int64  `json:"missing_bytes"`
 }
 
 type clusterGroupInfo struct {
@@ -105,6 +182,8 @@ type clusterGroupInfo struct {
 	Commit   uint64   `json:"commit"`
 	Voters   []string `json:"voters"`
 	Learners []string `json:"learners"`
+	Lagging  []string `json:"lagging"`
+	Quorum   bool     `json:"quorum"`
 	Replicas []string `json:"replicas"` // assigned; the first is the preferred leader
 	Pinned   bool     `json:"pinned"`   // an operator chose the preferred leader
 	Ready    bool     `json:"ready"`
@@ -115,9 +194,9 @@ func clusterStatus(c *call) error {
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
-			Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}}
+			Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal)}
 		for _, r := range n.Replicas {
-			info.Replicas = append(info.Replicas, clusterReplicaInfo{r.Group, r.Leads, r.Votes, r.FullyReplicated, r.Behind, r.Applied})
+			info.Replicas = append(info.Replicas, clusterReplicaInfo{r.Group, r.Leads, r.Votes, r.FullyReplicated, r.Behind, r.Applied, r.Lag, r.MissingBytes})
 			if r.Leads {
 				info.Leads = append(info.Leads, r.Group)
 			}
@@ -125,7 +204,7 @@ func clusterStatus(c *call) error {
 		out.Nodes = append(out.Nodes, info)
 	}
 	for _, g := range s.Groups {
-		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit,
+		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit, Lagging: nonNil(g.Lagging), Quorum: g.Quorum,
 			Voters: nonNil(g.Voters), Learners: nonNil(g.Learners), Replicas: nonNil(g.Replicas), Pinned: g.Pinned, Ready: g.Ready})
 	}
 	return c.writeJSON(out)

@@ -17,10 +17,11 @@ type fakeCluster struct {
 	backup kernel.BackupRequest
 	alarms alarm.Snapshot
 	nodes  []kernel.ClusterNode
+	groups []kernel.ClusterGroup // if set, Status reports them and nodes
 }
 
-func (f *fakeCluster) CurrentAlarms() *alarm.Snapshot  { return &f.alarms }
-func (f *fakeCluster) Nodes(bool) []kernel.ClusterNode { return f.nodes }
+func (f *fakeCluster) CurrentAlarms() *alarm.Snapshot { return &f.alarms }
+func (f *fakeCluster) Nodes() []kernel.ClusterNode    { return f.nodes }
 
 // startWithoutQuorum serves the API of f, which also checks the logins.
 func startWithoutQuorum(t *testing.T, f *fakeCluster) *testNode {
@@ -43,12 +44,32 @@ func (f *fakeCluster) Login(_ context.Context, user, password string, remote net
 }
 
 func (f *fakeCluster) Status() kernel.ClusterStatus {
+	if f.groups != nil {
+		return kernel.ClusterStatus{Nodes: f.nodes, Groups: f.groups}
+	}
 	return kernel.ClusterStatus{Cluster: "c", Node: "2", Nodes: []kernel.ClusterNode{
 		{Name: "1", State: kernel.NodeLeader, Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, FullyReplicated: true, Applied: 7}}},
 	}, Groups: []kernel.ClusterGroup{{Group: 1, Leader: "1", Voters: []string{"1"}}}}
 }
 
-func (f *fakeCluster) Remove(_ context.Context, node string, force bool) error {
+func (f *fakeCluster) Remove(ctx context.Context, node string, force bool, _ func(*kernel.NodeRemoval)) (*kernel.NodeRemoval, error) {
+	if node == "4" {
+		return &kernel.NodeRemoval{Groups: []uint32{2}, Blocked: "data group 2 has no leader"}, nil
+	}
+	return nil, f.StartRemoval(ctx, node, force)
+}
+
+func (f *fakeCluster) CancelRemoval(_ context.Context, node string) error {
+	f.lastOp = "keep " + node
+	return nil
+}
+
+func (f *fakeCluster) Undrain(_ context.Context, node string) error {
+	f.lastOp = "drain " + node + " undo"
+	return nil
+}
+
+func (f *fakeCluster) StartRemoval(_ context.Context, node string, force bool) error {
 	if node == "9" {
 		return kernel.Errorf(kernel.CodeNotFound, "node", node, "not a cluster member")
 	}
@@ -59,10 +80,10 @@ func (f *fakeCluster) Remove(_ context.Context, node string, force bool) error {
 	return nil
 }
 
-func (f *fakeCluster) Drain(_ context.Context, node string, undo bool) error {
+func (f *fakeCluster) Drain(_ context.Context, node string, force bool) error {
 	f.lastOp = "drain " + node
-	if undo {
-		f.lastOp += " undo"
+	if force {
+		f.lastOp += " force"
 	}
 	return nil
 }
@@ -100,6 +121,11 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "DELETE", "cluster/nodes/2?force=x", "", 400, "", ""},
 		{"administrator", "DELETE", "cluster/nodes/2", "", 400, "no majority", ""},
 		{"administrator", "DELETE", "cluster/nodes/9", "", 404, "not a cluster member", ""},
+		{"administrator", "DELETE", "cluster/nodes/4", "", 202, `{"data_groups":[2],"lag":0,"missing_bytes":0,"blocked":"data group 2 has no leader"}`, ""},
+		{"administrator", "PUT", "cluster/nodes/2/removal?force=true", "", 204, "", "remove 2"},
+		{"administrator", "DELETE", "cluster/nodes/2/removal", "", 204, "", "keep 2"},
+		{"monitoring", "DELETE", "cluster/nodes/2/removal", "", 401, "", ""},
+		{"administrator", "PUT", "cluster/nodes/2/drain?force=true", "", 204, "", "drain 2 force"},
 		{"administrator", "PUT", "cluster/nodes/2/drain", "", 204, "", "drain 2"},
 		{"administrator", "DELETE", "cluster/nodes/2/drain", "", 204, "", "drain 2 undo"},
 		{"administrator", "PUT", "cluster/groups/1/leader", `{"node":"2"}`, 204, "", "move 2"},

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -83,7 +84,7 @@ func checkAlarms(c *call) error {
 	for _, n := range c.s.status.Nodes(c.r.Context()) {
 		answered[n.Name], on = true, append(on, describeAlarms(n.Name, n.Alarms)...)
 	}
-	for _, n := range c.s.node.Nodes(false) {
+	for _, n := range c.s.node.Nodes() {
 		if n.Low && !answered[n.Name] {
 			on = append(on, alarmInfo{nodeName(n.Name), "disk", "the node reports low disk space"})
 		}
@@ -111,7 +112,7 @@ func checkLocalAlarms(c *call) error {
 // if the node is not ready or is drained, which corresponds to RabbitMQ's maintenance mode.
 func checkInService(c *call) error {
 	drained := func(n kernel.ClusterNode) bool { return n.Name == c.s.id && n.Draining }
-	if c.s.cfg.Ready() == nil && slices.ContainsFunc(c.s.node.Nodes(false), drained) {
+	if c.s.cfg.Ready() == nil && slices.ContainsFunc(c.s.node.Nodes(), drained) {
 		return c.checkResult("this node is drained for maintenance", nil)
 	}
 	return checkReady(c)
@@ -126,30 +127,27 @@ func checkReady(c *call) error {
 }
 
 // checkQuorumCritical fails if the loss of one more node would cost any Raft group its
-// quorum. The result is the same on every node.
+// quorum, and names those groups. Only voters that are caught up count.
 func checkQuorumCritical(c *call) error {
-	peers := c.s.node.Nodes(true)                    // refresh: operators stop a node based on this result
-	voters, up := map[uint32]int{}, map[uint32]int{} // per Raft group
-	for _, n := range peers {
-		for _, r := range n.Replicas {
-			if !r.Votes {
-				continue
-			}
-			voters[r.Group]++
-			if isOnline(&n) {
-				up[r.Group]++
-			}
-		}
+	var s kernel.ClusterStatus
+	if c.s.cluster != nil {
+		s = c.s.cluster.Status() // polls the members: operators stop a node based on this result
 	}
-	if len(peers) <= 1 {
+	if len(s.Nodes) <= 1 {
 		return c.checkResult("", map[string]any{"reason": "single node cluster"})
 	}
-	for group, all := range voters {
-		if up[group]-1 <= all/2 {
-			return c.checkResult("The cluster would lose quorum if one more node was shut down", nil)
+	var critical []uint32
+	var details []string
+	for _, g := range s.Groups {
+		if g.Serves() && !g.Survives() {
+			critical = append(critical, g.Group)
+			details = append(details, fmt.Sprintf("%s has %d of %d voters caught up", kernel.Location{Group: g.Group}, len(g.Voters)-len(g.Lagging), len(g.Voters)))
 		}
 	}
-	return c.checkResult("", nil)
+	if len(critical) == 0 {
+		return c.checkResult("", nil)
+	}
+	return c.checkResult("The cluster would lose quorum if one more node was shut down: "+strings.Join(details, "; "), map[string]any{"data_groups": critical})
 }
 
 // checkPort is GET /api/health/checks/port-listener/{port}.

@@ -55,9 +55,7 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 	check("alarms", http.StatusServiceUnavailable, `"replicas"`)
 }
 
-// /api/nodes lists all members. The quorum-critical check fails if one more failure would
-// lose the quorum.
-func TestClusterNodesAndQuorumCheck(t *testing.T) {
+func TestNodesListsAllMembers(t *testing.T) {
 	votes := []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: true}}
 	peers := []kernel.ClusterNode{
 		{Name: "1", State: kernel.NodeLeader, Replicas: votes}, {Name: "2", State: kernel.NodeFollower, Replicas: votes, Version: "0.2"},
@@ -76,28 +74,25 @@ func TestClusterNodesAndQuorumCheck(t *testing.T) {
 	if status, body := get(t, url, "/api/nodes/trivium@2"); status != http.StatusOK {
 		t.Errorf("node 2: %d %s", status, body)
 	}
-	const check = "/api/health/checks/node-is-quorum-critical"
-	if status, body := get(t, url, check); status != http.StatusOK {
-		t.Errorf("quorum check with 3 of 3 voters: got %d %s, want 200", status, body)
-	}
-	peers[2].State = kernel.NodeUnreachable
-	if status, body := get(t, url, check); status != http.StatusServiceUnavailable {
-		t.Errorf("quorum check with 2 of 3 voters: got %d %s, want 503", status, body)
-	}
 }
 
-// Three of five nodes are voters of the data group. With one of them down the check fails,
-// although the catalog group still has four of five voters.
+// The quorum-critical check fails if one more failure would cost any group its quorum, and names the group.
 func TestQuorumCheckIsPerRaftGroup(t *testing.T) {
-	for down, want := range map[int]int{0: http.StatusServiceUnavailable, 4: http.StatusOK} {
-		peers := make([]kernel.ClusterNode, 5)
-		for i := range peers {
-			peers[i] = kernel.ClusterNode{State: kernel.NodeFollower, Replicas: []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: i < 3}}}
-		}
-		peers[down].State = kernel.NodeUnreachable
-		url := startWithPeers(t, &fakeCluster{nodes: peers}).url
-		if status, body := get(t, url, "/api/health/checks/node-is-quorum-critical"); status != want {
-			t.Errorf("quorum check without node %d: got %d %s, want %d", down+1, status, body, want)
+	five := []string{"1", "2", "3", "4", "5"}
+	for name, tt := range map[string]struct {
+		group  kernel.ClusterGroup
+		status int
+		body   string
+	}{
+		"all caught up":       {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:3]}, http.StatusOK, `"ok"`},
+		"one of three lags":   {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:3], Lagging: five[:1]}, http.StatusServiceUnavailable, "data group 1 has 2 of 3 voters caught up"},
+		"two voters":          {kernel.ClusterGroup{Group: 1, Ready: true, Voters: five[:2]}, http.StatusServiceUnavailable, `"data_groups":[1]`},
+		"group being created": {kernel.ClusterGroup{Group: 1, Voters: five[:1]}, http.StatusOK, `"ok"`},
+	} {
+		f := &fakeCluster{nodes: make([]kernel.ClusterNode, 5), groups: []kernel.ClusterGroup{{Voters: five, Lagging: five[:1]}, tt.group}}
+		url := start(t, func(b *backend) { b.cluster = f }).url
+		if status, body := get(t, url, "/api/health/checks/node-is-quorum-critical"); status != tt.status || !strings.Contains(body, tt.body) {
+			t.Errorf("%s: got %d %s, want %d with %s", name, status, body, tt.status, tt.body)
 		}
 	}
 }

@@ -125,7 +125,7 @@ func (c *call) nodes() (list []nodeInfo) {
 	for _, f := range c.s.status.Nodes(c.r.Context()) {
 		list = append(list, describeNode(f))
 	}
-	for _, n := range c.s.node.Nodes(false) {
+	for _, n := range c.s.node.Nodes() {
 		i := slices.IndexFunc(list, func(info nodeInfo) bool { return info.Name == nodeName(n.Name) })
 		if i < 0 {
 			i, list = len(list), append(list, newNodeInfo(n.Name, n.Version))

@@ -52,7 +52,7 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 	if !ok {
 		leader, members := c.s.status.Placement(loc)
 		info = placementInfo{Members: nodeNames(members), DataGroup: loc.Group}
-		for _, n := range c.s.node.Nodes(false) {
+		for _, n := range c.s.node.Nodes() {
 			if !isOnline(&n) {
 				members = slices.DeleteFunc(members, func(id string) bool { return id == n.Name })
 			}

@@ -27,7 +27,8 @@ var localResources = slices.Concat(checkResources, []resource{
 	{"cluster", roleNodeMonitoring, methods{onGet: inCluster(clusterStatus)}},
 	{"cluster/checksums", roleNodeAdministrator, methods{onGet: inCluster(clusterChecksums)}},
 	{"cluster/nodes/{node}", roleNodeAdministrator, methods{onDelete: inCluster(clusterRemove)}},
-	{"cluster/nodes/{node}/drain", roleNodeAdministrator, methods{onPut: inCluster(clusterDrain(false)), onDelete: inCluster(clusterDrain(true))}},
+	{"cluster/nodes/{node}/removal", roleNodeAdministrator, methods{onPut: inCluster(clusterStartRemoval), onDelete: inCluster(clusterCancelRemoval)}},
+	{"cluster/nodes/{node}/drain", roleNodeAdministrator, methods{onPut: inCluster(clusterDrain), onDelete: inCluster(clusterUndrain)}},
 	{"cluster/groups/{group}/leader", roleNodeAdministrator, methods{onPut: inCluster(clusterMove)}},
 	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
 })

@@ -71,7 +71,7 @@ func nonNil(tags []string) []string {
 
 func (s *Server) vhostInfo(t *kernel.Tenant, sum *vhostTotals) vhostInfo {
 	states := map[string]string{nodeName(s.id): "running"}
-	for _, n := range s.node.Nodes(false) {
+	for _, n := range s.node.Nodes() {
 		states[nodeName(n.Name)] = "running"
 		if !isOnline(&n) {
 			states[nodeName(n.Name)] = "nodedown"

@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 
@@ -23,7 +24,7 @@ func (a *app) backupCommand() *cobra.Command {
 		}
 		var raw json.RawMessage
 		body := map[string]any{"directory": to, "rate": int64(rate)}
-		if err := c.postWithProgress("backup", body, &raw, newProgress("backing up", mebibytes)); err != nil {
+		if err := c.doWithProgress(http.MethodPost, "backup", body, &raw, newProgress("backing up", mebibytes)); err != nil {
 			return err
 		}
 		var b struct {

@@ -25,6 +25,7 @@ type raftGroupInfo struct {
 	Group                      uint32 `json:"data_group"` // 0 is the catalog
 	Leader                     string
 	Voters, Learners, Replicas []string
+	Lagging                    []string // voters that are unreachable or not caught up
 	Ready                      bool
 }
 
@@ -34,6 +35,17 @@ type nodeInfo struct {
 	State    kernel.NodeState
 	Draining bool
 	Leads    []uint32
+	Replicas []replicaInfo
+	Removal  *removalInfo // nil unless the node is being removed
+}
+
+// replicaInfo is one replica of a nodeInfo.
+type replicaInfo struct {
+	Group           uint32 `json:"data_group"`
+	Behind          bool
+	FullyReplicated bool `json:"fully_replicated"`
+	Lag             uint64
+	MissingBytes    int64 `json:"missing_bytes"`
 }
 
 func (a *app) clusterCommand() *cobra.Command {
@@ -118,35 +130,39 @@ func (a *app) printCluster(raw json.RawMessage) error {
 		return err
 	}
 	fmt.Fprintln(a.out)
-	return a.print(lists.Groups, []column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
-		{"voters", "voters"}, {"learners", "learners"}, {"replicas", "replicas"}})
+	err = a.print(lists.Groups, []column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
+		{"voters", "voters"}, {"lagging", "lagging"}, {"learners", "learners"}, {"replicas", "replicas"}})
+	if lines := s.progress(); err == nil && len(lines) > 0 {
+		_, err = fmt.Fprintf(a.out, "\n%s\n", strings.Join(lines, "\n"))
+	}
+	return err
 }
 
-func (a *app) clusterRemove() *cobra.Command {
-	var force bool
-	cmd := a.verb("remove NODE", "Permanently remove a node", 1, 1, func(c *client, args []string) error {
-		at, start := path("cluster", "nodes", args[0]), time.Now()
-		if force {
-			at += "?force=true"
+// progress describes the removals and the replicas that are catching up, one per line.
+func (s *clusterInfo) progress() (lines []string) {
+	for _, n := range s.Nodes {
+		if n.Removal != nil {
+			lines = append(lines, fmt.Sprintf("node %s is being removed: %v", cell(n.Name), n.Removal))
 		}
-		if err := c.remove(at); err != nil {
-			return err
+		if n.State == kernel.NodeUnreachable || n.State == kernel.NodeRefused {
+			continue
 		}
-		return a.report(start, map[string]any{"node": args[0], "removed": true}, "node %s removed", cell(args[0]))
-	})
-	cmd.Long = "Permanently remove a running or stopped node. A running node stops accepting clients and logs\n" +
-		"the reason. The node can rejoin only with an empty data directory.\n" +
-		"\n" +
-		"The removal is refused, even with --force, unless the remaining reachable nodes form a quorum.\n" +
-		"Remove failed nodes one at a time. If the quorum is already lost, use `trivium recover\n" +
-		"--force-new-cluster`."
-	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no other reachable node has all data")
-	cmd.Flags().Bool("wait", false, "no effect: the command always waits until the node has left all Raft groups")
-	return cmd
+		for _, r := range n.Replicas {
+			if r.Behind || !r.FullyReplicated {
+				lines = append(lines, fmt.Sprintf("node %s is catching up with %s: %s", cell(n.Name), kernel.Location{Group: r.Group}, remaining(r.Lag, r.MissingBytes)))
+			}
+		}
+	}
+	return lines
+}
+
+// remaining describes what a replica has yet to copy.
+func remaining(entries uint64, bytes int64) string {
+	return fmt.Sprintf("%d log entries and %.1f MiB of segments remain", entries, float64(bytes)/(1<<20))
 }
 
 func (a *app) clusterDrain() *cobra.Command {
-	var wait, undo bool
+	var wait, undo, force bool
 	cmd := a.verb("drain NODE", "Move leadership away from a node before maintenance", 1, 1, func(c *client, args []string) error {
 		at, start := path("cluster", "nodes", args[0], "drain"), time.Now()
 		result := map[string]any{"node": args[0], "draining": !undo}
@@ -161,7 +177,7 @@ func (a *app) clusterDrain() *cobra.Command {
 				return err
 			}
 		}
-		if err := c.put(at, nil); err != nil {
+		if err := c.put(forced(at, force), nil); err != nil {
 			return err
 		}
 		if !wait {
@@ -175,10 +191,22 @@ func (a *app) clusterDrain() *cobra.Command {
 	})
 	cmd.Long = "Move leadership away from a node, for example before maintenance. The node does not become\n" +
 		"leader again until --undo. Its clients stay connected. Publishes to the groups that it led\n" +
-		"pause briefly."
+		"pause briefly.\n" +
+		"\n" +
+		"The drain is refused if stopping the node would leave a Raft group without a majority of voters\n" +
+		"that are reachable and caught up."
+	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if a Raft group needs it for its quorum")
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node leads no Raft group and other nodes have taken over")
 	cmd.Flags().BoolVar(&undo, "undo", false, "allow the node to become leader again")
 	return cmd
+}
+
+// forced adds the force parameter to a path if force is set.
+func forced(path string, force bool) string {
+	if force {
+		return path + "?force=true"
+	}
+	return path
 }
 
 func (a *app) clusterRebalance() *cobra.Command {

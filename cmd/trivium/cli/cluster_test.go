@@ -31,9 +31,9 @@ NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
 1     leader    0,1    false     false     false      h1:7420  1.0
 2     follower         true      true      false      h2:7420  1.0
 
-DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS  REPLICAS
-0           1       3     17      1,2               
-1           1       4     99      1       2         1,2
+DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LAGGING  LEARNERS  REPLICAS
+0           1       3     17      1,2                        
+1           1       4     99      1                2         1,2
 `
 	if out != want {
 		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
@@ -61,6 +61,28 @@ func TestClusterStatusWithoutQuorum(t *testing.T) {
 	}
 }
 
+func TestClusterStatusShowsProgress(t *testing.T) {
+	const status = `{"nodes":[{"name":"4","state":"follower","removal":{"data_groups":[0,2],"lag":7,"missing_bytes":3145728}},
+{"name":"5","state":"learner","replicas":[{"data_group":2,"fully_replicated":false,"lag":7,"missing_bytes":3145728}]}],"groups":[]}`
+	_, out, err := run(t, 200, status, "", "cluster", "status")
+	want := `
+node 4 is being removed: it is still in the catalog, data group 2; 7 log entries and 3.0 MiB of segments remain to be copied
+node 5 is catching up with data group 2: 7 log entries and 3.0 MiB of segments remain
+`
+	if err != nil || !strings.HasSuffix(out, want) {
+		t.Errorf("cluster status: got %s, error %v; want it to end with%s", out, err, want)
+	}
+}
+
+func TestStalledRemovalIsReportedAsContinuing(t *testing.T) {
+	_, out, err := run(t, 202, `{"data_groups":[2],"blocked":"data group 2 has no leader"}`, "", "cluster", "remove", "4")
+	for _, want := range []string{"continues in the background", "data group 2 has no leader", "trivium cluster remove 4 --cancel"} {
+		if err == nil || !strings.Contains(err.Error(), want) || out != "" {
+			t.Errorf("cluster remove: got output %q, error %v; want only an error with %q", out, err, want)
+		}
+	}
+}
+
 func TestClusterCommands(t *testing.T) {
 	for _, tt := range []struct {
 		args []string
@@ -68,6 +90,9 @@ func TestClusterCommands(t *testing.T) {
 	}{
 		{[]string{"remove", "2"}, asked{method: "DELETE", path: "/api/cluster/nodes/2"}},
 		{[]string{"remove", "2", "--force"}, asked{method: "DELETE", path: "/api/cluster/nodes/2?force=true"}},
+		{[]string{"remove", "2", "--wait=false"}, asked{method: "PUT", path: "/api/cluster/nodes/2/removal"}},
+		{[]string{"remove", "2", "--cancel"}, asked{method: "DELETE", path: "/api/cluster/nodes/2/removal"}},
+		{[]string{"drain", "2", "--force"}, asked{method: "PUT", path: "/api/cluster/nodes/2/drain?force=true"}},
 		{[]string{"drain", "2"}, asked{method: "PUT", path: "/api/cluster/nodes/2/drain"}},
 		{[]string{"drain", "2", "--undo"}, asked{method: "DELETE", path: "/api/cluster/nodes/2/drain"}},
 		{[]string{"move", "1", "2"}, asked{method: "PUT", path: "/api/cluster/groups/1/leader", body: `{"node":"2"}`}},

@@ -69,7 +69,7 @@ func (s *clusterInfo) healthy() bool {
 		if g.Group == 0 {
 			settled = len(g.Voters) >= min(len(s.Nodes), minCatalogVoters)
 		}
-		if g.Leader == "" || !settled {
+		if g.Leader == "" || len(g.Lagging) > 0 || !settled {
 			return false
 		}
 	}

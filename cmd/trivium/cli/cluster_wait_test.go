@@ -49,6 +49,7 @@ func TestStatusWaitCondition(t *testing.T) {
 		"node unreachable":     {func(s *clusterInfo) { s.Nodes[2].State = kernel.NodeUnreachable }, false},
 		"two catalog voters":   {func(s *clusterInfo) { s.Groups[0].Voters = []string{"1", "2"} }, false},
 		"group without leader": {func(s *clusterInfo) { s.Groups[1].Leader = "" }, false},
+		"lagging voter":        {func(s *clusterInfo) { s.Groups[1].Lagging = []string{"1"} }, false},
 		"group not ready":      {func(s *clusterInfo) { s.Groups[1].Ready = false }, false},
 		"replica moving":       {func(s *clusterInfo) { s.Groups[1].Replicas = []string{"1", "2", "4"} }, false},
 	} {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -49,11 +50,11 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		p := newProgress("importing", objectCount)
 		if !dryRun && !skip {
-			return c.postWithProgress(at(), raw, nil, p)
+			return c.doWithProgress(http.MethodPost, at(), raw, nil, p)
 		}
 		var report json.RawMessage
 		query := fmt.Sprintf("?dry_run=%t&skip_unsupported=%t", dryRun, skip)
-		if err := c.postWithProgress(at()+query, raw, &report, p); err != nil {
+		if err := c.doWithProgress(http.MethodPost, at()+query, raw, &report, p); err != nil {
 			return err
 		}
 		return a.printImportReport(report, dryRun, skip)

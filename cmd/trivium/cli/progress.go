@@ -75,9 +75,9 @@ func (p *progress) finish() {
 	}
 }
 
-// postWithProgress sends a POST request without a timeout and shows the progress that the
-// node reports in interim responses.
-func (c *client) postWithProgress(path string, body, out any, p *progress) error {
+// doWithProgress sends a request without a timeout and shows the progress that the node
+// reports in interim responses.
+func (c *client) doWithProgress(method, path string, body, out any, p *progress) error {
 	defer p.finish()
 	traced := *c
 	traced.http = &http.Client{Transport: c.http.Transport}
@@ -90,5 +90,5 @@ func (c *client) postWithProgress(path string, body, out any, p *progress) error
 			return nil
 		},
 	})
-	return traced.do(http.MethodPost, path, body, out, http.Header{admin.ProgressHeader: {"true"}})
+	return traced.do(method, path, body, out, http.Header{admin.ProgressHeader: {"true"}})
 }

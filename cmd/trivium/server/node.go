@@ -74,7 +74,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	}
 	n.registry = prometheus.NewRegistry()
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		&listenerMetrics{n.bound, n.binder.certificates})
+		&listenerMetrics{n.bound, n.binder.certificates}, n.readyMetric())
 	n.http = n.newHTTP()
 	n.acceptClients("http") // health checks must work while the node waits to join
 	n.broker, err = broker.Open(ctx, broker.Config{
@@ -227,6 +227,16 @@ func (n *process) ready() error {
 	default:
 		return errCatchingUp
 	}
+}
+
+// readyMetric exports the result of ready.
+func (n *process) readyMetric() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "trivium_ready", Help: "1 while /health/ready succeeds."}, func() float64 {
+		if n.ready() != nil {
+			return 0
+		}
+		return 1
+	})
 }
 
 // acceptClients starts accepting on the listeners of the given protocols.

@@ -26,6 +26,17 @@ func (rep *Replica) Raft() *raftgroup.Group { return rep.raft.Load() }
 // segments return CodeUnavailable.
 func (rep *Replica) FullyReplicated() bool { return rep.fsm.Log().Complete() }
 
+// MissingBytes returns the size of the segment files that this replica has yet to fetch.
+func (rep *Replica) MissingBytes() (size int64) {
+	if rep.FullyReplicated() {
+		return 0
+	}
+	for _, s := range rep.fsm.Log().Missing() {
+		size += s.Size
+	}
+	return size
+}
+
 // OpenSegment opens a segment file for sending to a peer. The file is not deleted until
 // it is closed. The error matches fs.ErrNotExist if this replica lacks it.
 func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {

@@ -28,7 +28,7 @@ type Operation_Kind int32
 
 const (
 	Operation_UNSPECIFIED Operation_Kind = 0
-	Operation_REMOVE      Operation_Kind = 1 // remove node from the cluster
+	Operation_REMOVE      Operation_Kind = 1 // start the removal of node
 	Operation_DRAIN       Operation_Kind = 2 // mark node as draining
 	Operation_PIN         Operation_Kind = 3 // make node the preferred leader of target
 	Operation_UNPIN       Operation_Kind = 4 // let the planner choose all preferred leaders
@@ -290,8 +290,9 @@ type GroupInfo struct {
 	Floor           uint64                 `protobuf:"varint,8,opt,name=floor,proto3" json:"floor,omitempty"`                                            // commit index when an earlier replica on this node was deleted
 	Voters          []string               `protobuf:"bytes,9,rep,name=voters,proto3" json:"voters,omitempty"`                                           // Raft IDs in the newest configuration
 	Learners        []string               `protobuf:"bytes,10,rep,name=learners,proto3" json:"learners,omitempty"`
-	Committed       bool                   `protobuf:"varint,11,opt,name=committed,proto3" json:"committed,omitempty"` // that configuration is committed
-	Behind          []string               `protobuf:"bytes,12,rep,name=behind,proto3" json:"behind,omitempty"`        // lagging members; set only by the leader
+	Committed       bool                   `protobuf:"varint,11,opt,name=committed,proto3" json:"committed,omitempty"`                           // that configuration is committed
+	Behind          []string               `protobuf:"bytes,12,rep,name=behind,proto3" json:"behind,omitempty"`                                  // lagging members; set only by the leader
+	MissingBytes    int64                  `protobuf:"varint,13,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"` // size of the segment files that the replica has yet to fetch
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -408,6 +409,13 @@ func (x *GroupInfo) GetBehind() []string {
 		return x.Behind
 	}
 	return nil
+}
+
+func (x *GroupInfo) GetMissingBytes() int64 {
+	if x != nil {
+		return x.MissingBytes
+	}
+	return 0
 }
 
 // Placed says that the data groups at a catalog revision take some nodes into account.
@@ -697,6 +705,7 @@ type JoinReply struct {
 	Secret        []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
 	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // address to redirect to
 	Refused       *Refusal               `protobuf:"bytes,4,opt,name=refused,proto3" json:"refused,omitempty"`
+	MetMember     bool                   `protobuf:"varint,5,opt,name=met_member,json=metMember,proto3" json:"met_member,omitempty"` // the callee has not joined, but knows that a cluster exists
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -759,6 +768,13 @@ func (x *JoinReply) GetRefused() *Refusal {
 	return nil
 }
 
+func (x *JoinReply) GetMetMember() bool {
+	if x != nil {
+		return x.MetMember
+	}
+	return false
+}
+
 // Operation is an idempotent request to the leader of a group.
 type Operation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -766,8 +782,8 @@ type Operation struct {
 	Group         uint32                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"` // the group whose leader runs the operation
 	Node          []byte                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`    // node ID
 	Target        uint32                 `protobuf:"varint,4,opt,name=target,proto3" json:"target,omitempty"`
-	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"` // REMOVE: proceed even if no other reachable node has all data
-	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`   // DRAIN: clear the mark
+	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"` // REMOVE and DRAIN: skip the check that the node is not needed
+	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`   // REMOVE: cancel the removal; DRAIN: clear the mark
 	Again         bool                   `protobuf:"varint,7,opt,name=again,proto3" json:"again,omitempty"` // a retry: an earlier attempt may have succeeded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -855,8 +871,9 @@ func (x *Operation) GetAgain() bool {
 type Outcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         *kernelpb.Error        `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // BARRIER and RELEASE
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // a log index; for a change of the catalog, a revision that includes it
 	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`   // RELEASE
+	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`    // REMOVE: Raft ID of the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -910,6 +927,13 @@ func (x *Outcome) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
+}
+
+func (x *Outcome) GetRaft() string {
+	if x != nil {
+		return x.Raft
+	}
+	return ""
 }
 
 type SegmentRequest struct {
@@ -1089,7 +1113,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\fvolatile_low\x18\x13 \x01(\bR\vvolatileLow\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbc\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x02\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x12\n" +
@@ -1103,7 +1127,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\blearners\x18\n" +
 	" \x03(\tR\blearners\x12\x1c\n" +
 	"\tcommitted\x18\v \x01(\bR\tcommitted\x12\x16\n" +
-	"\x06behind\x18\f \x03(\tR\x06behind\":\n" +
+	"\x06behind\x18\f \x03(\tR\x06behind\x12#\n" +
+	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\":\n" +
 	"\x06Placed\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"5\n" +
@@ -1123,12 +1148,14 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06Former\x12\x12\n" +
 	"\x04raft\x18\x01 \x01(\tR\x04raft\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x18\n" +
-	"\acluster\x18\x03 \x01(\tR\acluster\"\x89\x01\n" +
+	"\acluster\x18\x03 \x01(\tR\acluster\"\xa8\x01\n" +
 	"\tJoinReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x122\n" +
-	"\arefused\x18\x04 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xaa\x02\n" +
+	"\arefused\x18\x04 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\x12\x1d\n" +
+	"\n" +
+	"met_member\x18\x05 \x01(\bR\tmetMember\"\xaa\x02\n" +
 	"\tOperation\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.trivium.cluster.Operation.KindR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x12\n" +
@@ -1146,11 +1173,12 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05UNPIN\x10\x04\x12\b\n" +
 	"\x04MOVE\x10\x05\x12\v\n" +
 	"\aBARRIER\x10\x06\x12\v\n" +
-	"\aRELEASE\x10\a\"`\n" +
+	"\aRELEASE\x10\a\"t\n" +
 	"\aOutcome\x12+\n" +
 	"\x05error\x18\x01 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"J\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x12\n" +
+	"\x04raft\x18\x04 \x01(\tR\x04raft\"J\n" +
 	"\x0eSegmentRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +

@@ -1,5 +1,5 @@
 // Nodes, Raft groups and listeners.
-import { hasRole, path, request, useApi } from "../api.js";
+import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { bytes, duration } from "../format.js";
@@ -33,8 +33,9 @@ function drain({ name, draining }) {
     title: draining ? `Let node ${name} lead again?` : `Drain node ${name}?`,
     text: draining ? "The node can be elected leader again." : "Other nodes take over its groups until you resume it. Its clients stay connected.",
     action: draining ? "Resume" : "Drain",
-    async submit() {
-      await request(draining ? "DELETE" : "PUT", path`cluster/nodes/${name}/drain`);
+    fields: [!draining && { name: "force", label: "Drain even if a group needs this node for its quorum", type: "checkbox", value: false }],
+    async submit({ force }) {
+      await request(draining ? "DELETE" : "PUT", withQuery(path`cluster/nodes/${name}/drain`, { force }));
       return draining ? `Resumed node ${name}.` : `Draining node ${name}.`;
     },
   });
@@ -43,18 +44,51 @@ function drain({ name, draining }) {
 function remove({ name }) {
   confirm({
     title: `Remove node ${name}?`,
-    text: "The node leaves the cluster permanently. It can only return with an empty data directory.",
+    text: "Its replicas move to other nodes, and you can cancel until then. Afterwards the node can only return with an empty data directory.",
     action: "Remove",
-    done: `Removed node ${name}.`,
-    run: () => request("DELETE", path`cluster/nodes/${name}`),
+    done: `Removing node ${name}.`,
+    run: () => request("PUT", path`cluster/nodes/${name}/removal`),
   });
+}
+
+function cancelRemoval({ name }) {
+  openForm({
+    title: `Keep node ${name}?`,
+    text: "The node stays in the cluster and gets replicas again.",
+    action: "Keep node",
+    async submit() {
+      await request("DELETE", path`cluster/nodes/${name}/removal`);
+      return `Canceled the removal of node ${name}.`;
+    },
+  });
+}
+
+/** Describes what a replica, or the replacements of a node, have yet to copy. */
+const remaining = ({ lag, missing_bytes }) => `${lag} log entries and ${bytes(missing_bytes)}`;
+
+/** Lists the removals and the replicas that are catching up. */
+function Progress({ nodes }) {
+  const rows = nodes.flatMap((n) => [
+    ...(n.removal ? [{ ...n.removal, node: n.name, operation: "Removal" }] : []),
+    ...n.replicas
+      .filter((r) => stateTones[n.state] !== "bad" && (r.behind || !r.fully_replicated))
+      .map((r) => ({ ...r, node: n.name, operation: "Catching up", data_groups: [r.data_group] })),
+  ]);
+  const columns = [
+    { title: "Node", cell: (r) => html`<span class="name">${r.node}</span>` },
+    { title: "Operation", cell: (r) => r.operation },
+    { title: "Groups", cell: (r) => r.data_groups.map(groupName).join(", ") },
+    { title: "Left to copy", cell: remaining },
+    { title: "Obstacle", cell: (r) => r.blocked ?? html`<${Muted}>None<//>` },
+  ];
+  return rows.length > 0 && html`<${Card} title="In progress"><${Table} columns=${columns} rows=${rows} /><//>`;
 }
 
 function Members({ cluster }) {
   const state = (n) => html`
     <span class="badges">
       <${Badge} tone=${stateTones[n.state] ?? "warn"}>${n.state}<//>
-      ${n.draining && html`<${Badge} tone="warn">draining<//>`}
+      ${n.draining && html`<${Badge} tone="warn">${n.removal ? "being removed" : "draining"}<//>`}
       ${n.disk_low && html`<${Badge} tone="bad">low disk<//>`}
       ${n.disk_slow && html`<${Badge} tone="warn">slow disk<//>`}
     </span>`;
@@ -66,7 +100,7 @@ function Members({ cluster }) {
     { title: "Client listeners", cell: (n) => html`<${Pairs} of=${n.listeners} />` },
     { title: "Version", cell: (n) => html`<span class="text-nowrap">${n.version}</span>` },
     hasRole("administrator") && cluster.nodes.length > 1 && {
-      cell: (n) => html`
+      cell: (n) => n.removal ? html`<${Button} variant="quiet" onClick=${() => cancelRemoval(n)}>Cancel removal<//>` : html`
         <${Button} variant="quiet" onClick=${() => drain(n)}>${n.draining ? "Resume" : "Drain"}<//>
         <${Button} variant="quiet" icon="trash" label="Remove node ${n.name}" onClick=${() => remove(n)} />`,
     },
@@ -75,18 +109,20 @@ function Members({ cluster }) {
     const node = cluster.nodes.find((n) => n.name === name);
     if (stateTones[node?.state] === "bad") return html`<${Badge} tone="bad">${name} down<//>`;
     if (group.learners.includes(name)) return html`<${Badge} tone="warn">${name} learner<//>`;
-    if (node?.replicas.some((r) => r.data_group === group.data_group && r.behind)) return html`<${Badge} tone="warn">${name} behind<//>`;
+    if (group.lagging.includes(name)) return html`<${Badge} tone="warn">${name} behind<//>`;
     return html`<${Badge} tone=${name === group.leader ? "good" : "neutral"}>${name}<//>`;
   };
   const groups = [
     { title: "Data group", cell: (g) => html`${g.data_group} <${Muted}>(${g.data_group === 0 ? "catalog" : "messages"})<//>` },
     { title: "Leader", cell: (g) => g.leader || html`<${Badge} tone="bad">none<//>` },
+    { title: "Quorum", cell: (g) => (g.quorum ? "Yes" : html`<${Badge} tone="bad">no<//>`) },
     { title: "Replicas", cell: (g) => html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>` },
     numberColumn("Term", "term"),
     numberColumn("Commit index", "commit"),
   ];
   return html`
     <${Card} title="Members" note="As seen by node ${cluster.node}."><${Table} columns=${nodes} rows=${cluster.nodes} /><//>
+    <${Progress} nodes=${cluster.nodes} />
     <${Card} title="Raft groups"><${Table} columns=${groups} rows=${cluster.groups} /><//>`;
 }
 

@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// removalInfo is the progress of a node's removal.
+type removalInfo struct {
+	Groups       []uint32 `json:"data_groups"` // those that the node has yet to leave
+	Lag          uint64
+	MissingBytes int64 `json:"missing_bytes"`
+	Blocked      string
+}
+
+// String describes what remains to be done.
+func (r *removalInfo) String() string {
+	var groups, parts []string
+	for _, id := range r.Groups {
+		groups = append(groups, kernel.Location{Group: id}.String())
+	}
+	if len(groups) > 0 {
+		parts = append(parts, "it is still in "+strings.Join(groups, ", "))
+	}
+	if r.Lag > 0 || r.MissingBytes > 0 {
+		parts = append(parts, remaining(r.Lag, r.MissingBytes)+" to be copied")
+	}
+	if r.Blocked != "" {
+		parts = append(parts, cell(r.Blocked))
+	}
+	if len(parts) == 0 {
+		return "waiting for the catalog"
+	}
+	return strings.Join(parts, "; ")
+}
+
+func (a *app) clusterRemove() *cobra.Command {
+	var force, wait, cancel bool
+	cmd := a.verb("remove NODE", "Permanently remove a node", 1, 1, func(c *client, args []string) error {
+		node, start := args[0], time.Now()
+		removal := path("cluster", "nodes", node, "removal")
+		switch {
+		case cancel:
+			if err := c.remove(removal); err != nil {
+				return err
+			}
+			return a.report(start, map[string]any{"node": node, "removing": false}, "node %s stays in the cluster", cell(node))
+		case !wait:
+			if err := c.put(forced(removal, force), nil); err != nil {
+				return mayContinue(err)
+			}
+			return a.report(start, map[string]any{"node": node, "removing": true}, "node %s is being removed", cell(node))
+		}
+		if err := removeAndWait(c, node, force); err != nil {
+			return err
+		}
+		return a.report(start, map[string]any{"node": node, "removed": true}, "node %s removed", cell(node))
+	})
+	cmd.Long = "Permanently remove a running or stopped node. Its replicas move to other nodes first. A running\n" +
+		"node then stops and logs the reason. The node can rejoin only with an empty data directory.\n" +
+		"\n" +
+		"Once started, a removal continues without this command until it ends or is canceled with --cancel.\n" +
+		"`trivium cluster status` shows its progress.\n" +
+		"\n" +
+		"The removal is refused, even with --force, unless the remaining reachable nodes form a quorum.\n" +
+		"Remove failed nodes one at a time. If the quorum is already lost, use `trivium recover`."
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no other reachable node has all data")
+	cmd.Flags().BoolVar(&wait, "wait", true, "wait until the node has left all Raft groups, or the removal has made no progress for 30 s")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the removal; the node gets replicas again")
+	return cmd
+}
+
+// removeAndWait removes a node and shows the progress.
+func removeAndWait(c *client, node string, force bool) error {
+	p := newProgress("removing node "+cell(node), func(done, total int64) string { return fmt.Sprintf("it has left %d of %d Raft groups", done, total) })
+	var pending removalInfo // the response has a body only if the removal has not ended
+	if err := c.doWithProgress(http.MethodDelete, forced(path("cluster", "nodes", node), force), nil, &pending, p); err != nil {
+		return mayContinue(err)
+	}
+	if pending.Groups != nil {
+		return fmt.Errorf("the removal of node %s is not finished and continues in the background: %v; "+
+			"follow it with `trivium cluster status`, or cancel it with `trivium cluster remove %[1]s --cancel`", cell(node), &pending)
+	}
+	return nil
+}
+
+// mayContinue adds a warning to the error of a request that the node may have received.
+func mayContinue(err error) error {
+	if _, lost := errors.AsType[ConnectError](err); lost {
+		return fmt.Errorf("%w; if the removal has started, it continues: check `trivium cluster status`", err)
+	}
+	return err
+}
