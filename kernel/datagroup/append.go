@@ -40,12 +40,13 @@ type appendQueue struct {
 
 // entry is a queued append.
 type entry struct {
-	msg     datagrouppb.Append
-	targets *Targets
-	done    kernel.Completion
-	token   uint64
-	size    int
-	queued  time.Time
+	msg      datagrouppb.Append
+	targets  *Targets
+	done     kernel.Completion
+	token    uint64
+	size     int
+	queued   time.Time
+	failFast bool // Append.FailFast
 
 	result   kernel.Result
 	complete bool // result is final
@@ -105,7 +106,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	g.calls.RUnlock()
 
-	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now()}
+	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now(), failFast: a.FailFast}
 	e.size = encodeAppend(&e.msg, a)
 	if e.size > maxAppendBytes {
 		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
@@ -209,6 +210,10 @@ func (g *group) sendLocal(s *server) error {
 		if notApplied(err) {
 			return err
 		}
+		if underPressure(err) {
+			g.refuseQueued(err)
+			continue
+		}
 		g.mu.Lock()
 		g.queue.finish(e, kernel.Result{Offset: -1, Err: err})
 		g.queue.trim()
@@ -235,6 +240,23 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 	if len(list) > 0 && err != nil && err != error(errClosed) {
 		g.client.cfg.Logger.Debug().Err(err).Int("messages", len(list)).Msg("failed to reach a data group in time; the publishes fail")
 	}
+	g.report(list)
+}
+
+// refuseQueued fails the queued appends that must not wait for a leader under pressure. None may
+// be in flight.
+func (g *group) refuseQueued(err error) {
+	var list []*entry
+	g.mu.Lock()
+	for _, e := range g.queue.entries {
+		if e.failFast {
+			g.queue.finish(e, kernel.Result{Offset: -1, Err: err})
+			list = append(list, e)
+		}
+	}
+	g.queue.trim()
+	g.queue.entries = slices.DeleteFunc(g.queue.entries, func(e *entry) bool { return e.complete })
+	g.mu.Unlock()
 	g.report(list)
 }
 
@@ -299,8 +321,9 @@ type appendStream struct {
 	partitions int // in slots
 
 	// group.mu guards these.
-	base uint64 // number of the first queued entry
-	sent int    // entries from the head of the queue
+	base     uint64 // number of the first queued entry
+	sent     int    // entries from the head of the queue
+	pressure error  // set if the leader has ended the stream for lack of disk space or memory
 }
 
 func (g *group) openAppends() (*appendStream, error) {
@@ -342,6 +365,9 @@ func (s *appendStream) run() error {
 		case <-located:
 		case err := <-ended:
 			s.resolve(err)
+			if s.pressure != nil {
+				s.refuseQueued(s.pressure)
+			}
 			return err
 		}
 	}
@@ -393,6 +419,10 @@ func (s *appendStream) receive() error {
 		for _, run := range msg.Runs {
 			res := kernel.Result{Offset: run.Offset, Err: run.Error.Err()}
 			first, again := run.First-s.base, notApplied(res.Err)
+			if underPressure(res.Err) {
+				again = true
+				s.pressure = res.Err
+			}
 			for i := first; i < first+uint64(run.Count) && i < uint64(s.sent); i++ {
 				if e := s.queue.entries[i]; again {
 					e.result = res // the leader ends the stream next

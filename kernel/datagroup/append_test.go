@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -84,6 +85,47 @@ func TestAppendsWaitOutPressure(t *testing.T) {
 		if res != (kernel.Result{Offset: int64(token)}) {
 			t.Errorf("outcome of append %d = %+v, want that offset", token, res)
 		}
+	}
+}
+
+// While a leader is under pressure, an append that cannot wait is refused, even behind one that
+// waits. Those that wait keep their order.
+func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
+	slow.Skip(t)
+	for name, from := range map[string]int{"local leader": 0, "remote leader": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t)
+			g := c.nodes[from].Group(group1)
+			var waiting, refused outcomes
+			for i := range uint64(5) {
+				appendValue(t, g, 1, &waiting, i)
+				if err := g.Append(&Append{Targets: testTargets, Record: &kernel.Record{}, FailFast: true}, &refused, i); err != nil {
+					t.Fatalf("Append: %v", err)
+				}
+			}
+			var relieved atomic.Bool
+			var stored atomic.Int64
+			c.leadWith(group1, 0, func(_ *Append, done kernel.Completion, token uint64) error {
+				if !relieved.Load() {
+					return kernel.Errorf(kernel.CodePressure, "", "", "low disk")
+				}
+				done.Completed(token, kernel.Result{Offset: stored.Add(1) - 1})
+				done.Flush()
+				return nil
+			})
+			for token, res := range refused.await(t, 5) {
+				if kernel.CodeOf(res.Err) != kernel.CodePressure {
+					t.Errorf("outcome of fail-fast append %d = %+v, want CodePressure", token, res)
+				}
+			}
+			relieved.Store(true)
+			for token, res := range waiting.await(t, 5) {
+				if res != (kernel.Result{Offset: int64(token)}) {
+					t.Errorf("outcome of waiting append %d = %+v, want that offset", token, res)
+				}
+			}
+		})
 	}
 }
 

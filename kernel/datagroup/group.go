@@ -56,6 +56,9 @@ type Append struct {
 	Puts  []kernel.KV
 	// More is kernel.PublishOptions.More.
 	More bool
+	// FailFast makes the append fail with CodePressure if it was queued and its leader stays short
+	// of disk space or memory. Otherwise it waits until the shortage ends.
+	FailFast bool
 }
 
 // JoinRequest describes a new consumer.

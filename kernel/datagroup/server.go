@@ -93,13 +93,27 @@ func (s *server) resume() {
 	}
 }
 
-// apply appends a while admission lasts. It waits while the leader is short of disk space or
-// memory, so that later appends cannot overtake a.
+// pressureWait is how long a leader that is short of disk space or memory holds an append before
+// it hands it back to the client, which knows whether its publisher can wait.
+const pressureWait = 2 * stallTime
+
+// underPressure reports whether a leader refused an append for lack of disk space or memory.
+func underPressure(err error) bool { return err != nil && kernel.CodeOf(err) == kernel.CodePressure }
+
+// apply appends a while admission lasts. It waits while the leader is busy, and for pressureWait
+// while it is under pressure. After CodePressure the caller must not apply later appends first.
 func (s *server) apply(admission context.Context, a *Append, done kernel.Completion, token uint64) error {
 	var retry backoff
+	var refused time.Time
 	for admission.Err() == nil {
 		err := s.group.Append(a, done, token)
-		if err == nil || kernel.CodeOf(err) != kernel.CodePressure && !errors.Is(err, kernel.ErrBusy) {
+		switch {
+		case errors.Is(err, kernel.ErrBusy):
+		case !underPressure(err):
+			return err
+		case refused.IsZero():
+			refused = time.Now()
+		case time.Since(refused) >= pressureWait:
 			return err
 		}
 		retry.wait(admission, nil, nil)
@@ -233,7 +247,7 @@ func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
 
 // Completed implements kernel.Completion.
 func (a *appendServer) Completed(number uint64, res kernel.Result) {
-	if notApplied(res.Err) {
+	if notApplied(res.Err) || underPressure(res.Err) {
 		a.stop()
 	}
 	a.mu.Lock()

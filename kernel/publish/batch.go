@@ -66,11 +66,11 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 			return err
 		}
 		if p.copier == nil {
-			p.copier = &copier{sink: p.sink}
+			p.copier = &copier{sink: p.sink, failFast: p.failFast}
 		}
 		done = &batchCopy{copier: p.copier, to: to.copy, batch: bytes.Clone(batch)}
 	}
-	p.request = datagroup.Append{Targets: to.target.set, Batch: batch}
+	p.request = datagroup.Append{Targets: to.target.set, Batch: batch, FailFast: p.failFast}
 	err := to.target.group.Append(&p.request, done, token)
 	p.request.Batch = nil
 	if err != nil {
@@ -151,7 +151,8 @@ func (p *Publisher) feedBatch(list []*routing.Subscription, name string, batch [
 // subscriptions' topic does not see the producer's whole sequence. A retry that the partition
 // recognizes is copied again, since the first copy may have failed.
 type copier struct {
-	sink *sink
+	sink     *sink
+	failFast bool // datagroup.Append.FailFast
 
 	mu      sync.Mutex
 	queue   []*batchCopy // accepted by their partitions, in order
@@ -202,7 +203,7 @@ func (c *copier) run() {
 			return
 		}
 		for _, b := range queue {
-			a := &datagroup.Append{Targets: b.to.set, Batch: b.batch}
+			a := &datagroup.Append{Targets: b.to.set, Batch: b.batch, FailFast: c.failFast}
 			b.batch = nil
 			record.ClearProducer(a.Batch)
 			if err := b.to.group.Append(a, b, b.token); err != nil {

@@ -35,6 +35,8 @@ type Publisher struct {
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
+	// failFast is datagroup.Append.FailFast for all publishes.
+	failFast bool
 
 	// These belong to the current publish.
 	opt        Options
@@ -76,6 +78,14 @@ func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
 	var m routing.Match
 	t.Table().RouteName(&m, topic, &routing.Message{System: true})
 	return m.Dynamic || len(m.Topics)+len(m.Live) > 0
+}
+
+// FailFast makes a publish that was accepted just before an alarm fail with CodePressure instead
+// of waiting for the alarm's end. It is for protocols that cannot tell a client that it is
+// blocked. Call it before publishing. It returns p.
+func (p *Publisher) FailFast() *Publisher {
+	p.failFast = true
+	return p
 }
 
 // Settle waits for the outcomes of all accepted publishes, so that later counts, gets, purges and

@@ -247,6 +247,7 @@ func (p *Publisher) append(st *step, r *kernel.Record, done kernel.Completion, t
 	a.Key = st.key
 	a.Puts = st.puts
 	a.More = p.more
+	a.FailFast = p.failFast
 	err := st.group.Append(a, done, token)
 	a.Record, a.Puts = nil, nil
 	return err

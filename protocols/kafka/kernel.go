@@ -108,8 +108,10 @@ func (n brokerNode) AwaitLease(ctx context.Context) error       { return n.Contr
 
 type brokerClient struct{ *broker.Conn }
 
-func (c brokerClient) Home() kernel.Location                      { return c.Tenant().Home() }
-func (c brokerClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }
+func (c brokerClient) Home() kernel.Location { return c.Tenant().Home() }
+func (c brokerClient) Publisher(done kernel.Completion) publisher {
+	return c.Conn.Publisher(done).FailFast()
+}
 
 // awaitLease returns nil if this node's topics and permissions are current, and CodeUnavailable
 // otherwise. A connection waits for at most leaderWaitTimeout per outage. awaitLease is safe for

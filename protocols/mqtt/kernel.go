@@ -74,7 +74,7 @@ func (c brokerClient) Attach(ctx context.Context, req session.Request, done kern
 	if err != nil {
 		return nil, false, err
 	}
-	return &brokerSession{s, c.Publisher(done), done}, present, nil
+	return &brokerSession{s, c.Publisher(done).FailFast(), done}, present, nil
 }
 
 type brokerSession struct {

@@ -38,6 +38,9 @@ type completer struct {
 	marked map[kernel.Completion]struct{}
 	done   []*proposal
 	writes []kvstate.Write
+
+	rest   []task // of this step, from the one whose KV writes are being made
+	peeked int    // tasks in box that answerEarly has seen
 }
 
 // maxKVWrite is the batch size in bytes for KV writes of several entries. One commit
@@ -82,6 +85,7 @@ func (c *completer) Run(fn func() error) error {
 // step processes all queued tasks and reports whether there were any.
 func (c *completer) step() bool {
 	tasks := c.box.take()
+	c.peeked = 0
 	if len(tasks) == 0 {
 		c.box.recycle(tasks)
 		return false
@@ -93,7 +97,9 @@ func (c *completer) step() bool {
 			i++
 			continue
 		}
-		n, err := c.writeKV(tasks[i:])
+		c.rest = tasks[i:]
+		n, err := c.writeKV(c.rest)
+		c.rest = nil
 		for _, e := range tasks[i : i+n] {
 			if err != nil && len(e.proposal.Puts) > 0 {
 				e.proposal.Err = err
@@ -103,17 +109,42 @@ func (c *completer) step() bool {
 		}
 		i += n
 	}
+	c.flushMarked()
+	c.onCompleted(c.done)
+	clear(c.done)
+	c.done = c.done[:0]
+	c.box.recycle(tasks)
+	return true
+}
+
+// flushMarked flushes the completions that were called since the last time.
+func (c *completer) flushMarked() {
 	for _, done := range c.flush {
 		done.Flush()
 	}
 	clear(c.flush)
 	c.flush = c.flush[:0]
 	clear(c.marked)
-	c.onCompleted(c.done)
-	clear(c.done)
-	c.done = c.done[:0]
-	c.box.recycle(tasks)
-	return true
+}
+
+// answerEarly answers the proposals that wait behind a KV write, which may not succeed until
+// consumers, purges or deletions have freed disk space. Those with KV writes get CodeUnknown,
+// because reads do not see the writes yet. Only the write function may call it.
+func (c *completer) answerEarly(cause error) {
+	queued := c.box.peek(c.peeked)
+	c.peeked += len(queued)
+	now := c.clock.mono()
+	for _, t := range slices.Concat(c.rest, queued) {
+		f := t.proposal
+		if f == nil || f.answered {
+			continue
+		}
+		if len(f.Puts) > 0 {
+			f.Err = kernel.Errorf(kernel.CodeUnknown, "", "", "KV state: %v", cause)
+		}
+		c.answer(f, now)
+	}
+	c.flushMarked()
 }
 
 // writeKV applies the KV writes of the first proposals in the list and returns their
@@ -147,6 +178,10 @@ func (c *completer) writeKV(list []task) (n int, err error) {
 }
 
 func (c *completer) answer(f *proposal, now int64) {
+	if f.answered {
+		return
+	}
+	f.answered = true
 	if f.proposedAt != 0 && f.Err == nil {
 		c.commit.Observe(time.Duration(now - f.proposedAt).Seconds())
 	}

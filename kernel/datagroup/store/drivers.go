@@ -166,12 +166,17 @@ func (d *drivers) pull(p *repair.Fetcher) {
 const (
 	kvRetry    = 200 * time.Millisecond
 	kvLogEvery = int(30 * time.Second / kvRetry)
+	// kvPatience is how long other operations wait behind such a write.
+	kvPatience = 2 * time.Second
 )
 
 // pause waits a moment; it returns false when the group stops.
 func (d *drivers) pause(rep *Replica, err error, tries int) bool {
 	if tries%kvLogEvery == 0 {
-		rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
+		rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write KV state; changes to sessions, retained messages and offsets fail until it succeeds")
+	}
+	if time.Duration(tries)*kvRetry >= kvPatience {
+		rep.out.answerEarly(err)
 	}
 	return d.sleep(kvRetry)
 }

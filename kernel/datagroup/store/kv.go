@@ -112,7 +112,8 @@ func (rep *Replica) FirstKey(prefix, from []byte) ([]byte, error) {
 // only the writes are made.
 //
 // Unless the key names a session, the writes are also made for a duplicate, and when a
-// full target rejects the record. Errors are those of Append and Put.
+// full target rejects the record. Errors are those of Append and Put, except that a disk
+// without space for the writes gives CodePressure, or CodeLimit if it is not below disk.low.
 func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel.KV, key kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
@@ -131,7 +132,13 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel
 		return errTooLarge
 	}
 	if err := rep.kv.DB.CheckSpace(size); err != nil {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		// CodeUnavailable would queue this append and all later ones for another leader.
+		rep.disk.check()
+		if rep.disk.refuses() {
+			rep.metrics.Refused.Add(1)
+			return errLowDisk
+		}
+		return kernel.Errorf(kernel.CodeLimit, "", "", "%v", err)
 	}
 	return rep.publish(&publication{set: set, r: r, key: key, command: fsm.PutCommand(puts), done: done, token: token})
 }

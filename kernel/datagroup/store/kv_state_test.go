@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -166,4 +167,42 @@ func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	if value, err := g.Get([]byte("k")); err != nil || string(value) != "4" {
 		t.Errorf("Get(k) after restart = %q, %v, want 4", value, err)
 	}
+}
+
+// While a committed KV write waits for disk space, the operations behind it are answered once.
+func TestFullDiskDoesNotStallOperationsBehindKVWrite(t *testing.T) {
+	slow.Skip(t)
+	var free atomic.Int64
+	free.Store(1 << 40)
+	store, err := kv.Open(t.TempDir(), func() (int64, error) { return free.Load(), nil })
+	must(t, err)
+	defer store.Close()
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.kv = store
+	g := n.open()
+	defer n.close(g)
+	parts, id := queue(t, g, 1, 1, kernel.Retention{})
+	set, puts := g.Targets(parts...), []kernel.KV{{Key: []byte("k"), Value: []byte("1")}}
+
+	free.Store(0)
+	code(t, g.AppendWithKV(set, numbered(0), puts, kernel.IdempotencyKey{}, nil, 0), kernel.CodeLimit)
+	// Bypass the check in Put, as if the disk filled with the write in flight.
+	put, err := g.prop.command(fsm.PutCommand(puts))
+	must(t, err)
+	published := newAnswers()
+	must(t, g.Append(set, numbered(1), published, 1))
+	if res := published.wait(t, 1)[1]; res.Err != nil {
+		t.Errorf("publish behind the KV write: got %v, want a confirm", res.Err)
+	}
+	code(t, (<-put).Err, kernel.CodeUnknown)
+	if purged, err := g.Purge(soon(t), id); purged != 1 || err != nil {
+		t.Errorf("Purge = %d, %v, want 1", purged, err)
+	}
+
+	free.Store(1 << 40)
+	must(t, g.out.Run(func() error { return nil }))
+	if value, err := g.Get([]byte("k")); err != nil || string(value) != "1" {
+		t.Errorf("Get(k) once there is space = %q, %v, want 1", value, err)
+	}
+	published.wait(t, 1) // fails after a second outcome
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -45,6 +46,13 @@ func (m *mailbox[T]) take() []T {
 	items := m.items
 	m.items, m.spare = m.spare[:0], nil
 	return items
+}
+
+// peek returns a copy of the queued items from the nth on, and leaves them queued.
+func (m *mailbox[T]) peek(n int) []T {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.items[n:])
 }
 
 // recycle returns a slice from take for reuse.

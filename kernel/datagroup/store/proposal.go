@@ -40,6 +40,8 @@ type proposal struct {
 	deadline int64
 	skipped  bool // an installed checkpoint may contain it
 
+	answered bool // its callers have their results; only the completer uses it
+
 	fsm.Outcome // set when it is resolved
 }
 
