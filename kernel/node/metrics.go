@@ -16,6 +16,7 @@ type replicaCollector struct{ n *Node }
 
 var (
 	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
+	descRelayed         = newDesc("cluster_relayed_peers", "Nodes that this node calls through a third one, because the direct link has failed.")
 	descLeaving         = newDesc("cluster_removals", "Nodes that are being removed.")
 	descQuorum          = newDesc("raft_quorum", "1 if the group has a leader and a majority of its voters can store entries, as seen from this node.", "data_group")
 	descLagging         = newDesc("raft_voters_lagging", "Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
@@ -45,7 +46,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descMembers, descLeaving, descQuorum, descLagging, descLag, descMissing,
+	for _, d := range []*prometheus.Desc{descMembers, descRelayed, descLeaving, descQuorum, descLagging, descLag, descMissing,
 		descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
 		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
@@ -81,6 +82,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	n.collectWAL(ch)
 	n.collectCluster(gauge)
+	gauge(descRelayed, float64(n.relayedPeers()))
 	collectRaft(ch, strconv.Itoa(metasvc.CatalogGroup), n.Catalog.Raft())
 	for _, r := range n.Replicas() {
 		id, m := strconv.Itoa(int(r.ID)), r.Store.Metrics()

@@ -240,3 +240,15 @@ func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnIn
 	}
 	return n.Cluster.BrokerConn(ctx, raftID)
 }
+
+// Unreachable is cluster.Manager.Unreachable, and false without a cluster.
+func (n *Node) Unreachable(ctx context.Context, raftID string, wait time.Duration) bool {
+	return n.Cluster != nil && n.Cluster.Unreachable(ctx, raftID, wait)
+}
+
+func (n *Node) relayedPeers() int {
+	if n.Cluster == nil {
+		return 0
+	}
+	return n.Cluster.RelayedPeers()
+}

@@ -9,12 +9,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
 // Brokers call each other over a dedicated gRPC connection, so that client traffic cannot
-// delay Raft or cluster RPCs.
+// delay Raft or cluster RPCs. It runs on a byte stream that a pathKeeper moves around a cut link.
 const (
 	// maxBrokerStreams limits the concurrent calls from one node.
 	maxBrokerStreams = 1 << 17
@@ -33,6 +34,11 @@ type brokerConns struct {
 	links   *links
 	server  *rpcServer
 	handler atomic.Pointer[grpc.StreamHandler]
+	relayed sync.Map // the *pathKeeper values whose path has a relay
+
+	// open ends with close. Connections outlive the node's context, which ends at Detach.
+	open context.Context
+	stop context.CancelFunc
 
 	mu    sync.Mutex
 	dials map[string]*brokerDial // dials in progress, by Raft ID
@@ -47,11 +53,14 @@ type brokerDial struct {
 }
 
 func newBrokerConns(n *Manager) *brokerConns {
-	return &brokerConns{node: n, dials: map[string]*brokerDial{}, links: newLinks(n, transport.KindBroker, func(c net.Conn) (*grpc.ClientConn, error) {
+	b := &brokerConns{node: n, dials: map[string]*brokerDial{}}
+	b.open, b.stop = context.WithCancel(context.Background())
+	b.links = newLinks(b.connect, func(c net.Conn) (*grpc.ClientConn, error) {
 		return newClient(c, grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow), grpc.WithDisableRetry(),
 			grpc.WithReadBufferSize(brokerBuffer), grpc.WithWriteBufferSize(brokerBuffer),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(rpc.MaxMessage), grpc.MaxCallSendMsgSize(rpc.MaxMessage)))
-	})}
+	})
+	return b
 }
 
 // ServeBroker sets the handler of all calls that arrive on other members' BrokerConn.
@@ -109,8 +118,28 @@ func (b *brokerConns) dial(raftID, address string) *brokerDial {
 	return d
 }
 
-func (b *brokerConns) serve(l net.Listener) {
-	b.server = serveGRPC(l, rpc.MaxMessage, nil, grpc.UnknownServiceHandler(b.handle), grpc.MaxConcurrentStreams(maxBrokerStreams),
+// accept passes each connection of one of the mux's listeners to its own goroutine, and closes
+// the connection if the node closes before fn returns.
+func (b *brokerConns) accept(l net.Listener, fn func(*transport.Conn)) {
+	defer context.AfterFunc(b.open, func() { _ = l.Close() })()
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		b.work.Go(func() {
+			defer context.AfterFunc(b.open, func() { closeSocket(c) })()
+			fn(c.(*transport.Conn))
+		})
+	}
+}
+
+func (b *brokerConns) serve(mux *transport.Mux) {
+	l := newStreamListener(mux.Listener(transport.KindBroker))
+	b.work.Go(func() { b.accept(l.Listener, l.take) })
+	b.work.Go(func() { b.accept(mux.Listener(transport.KindTunnel), b.node.serveTunnel) })
+	b.server = serveGRPC(l, rpc.MaxMessage, &clusterpb.Peer_ServiceDesc, peerService{b.node},
+		grpc.UnknownServiceHandler(b.handle), grpc.MaxConcurrentStreams(maxBrokerStreams),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.ReadBufferSize(brokerBuffer), grpc.WriteBufferSize(brokerBuffer))
 }
@@ -125,6 +154,7 @@ func (b *brokerConns) handle(srv any, s grpc.ServerStream) error {
 
 // close must be called after the node's context has ended.
 func (b *brokerConns) close() {
+	b.stop()
 	b.links.close()
 	b.server.close()
 	b.mu.Lock() // no dial starts after this

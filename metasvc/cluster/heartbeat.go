@@ -179,7 +179,7 @@ func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) er
 		return errClusterMismatch(self, h.From)
 	case h.From.Raft == self.Raft:
 		return errDuplicateNode(self, h.From)
-	case h.Kind == transport.KindBroker && !mgr.knows(h.From):
+	case (h.Kind == transport.KindBroker || h.Kind == transport.KindTunnel) && !mgr.knows(h.From):
 		return errNotMember(h.From) // the local catalog may be stale; the caller retries
 	case h.Kind == transport.KindBroker && mgr.brokers.handler.Load() == nil:
 		return &Refusal{Code: transport.CodeStarting, Reason: "the node is still starting"}
@@ -430,6 +430,7 @@ func (mgr *Manager) info() *Info {
 		return info
 	}
 	info.Attached, info.Reach = true, int32(mgr.reached())
+	info.Reaches = mgr.reaches()
 	for i := range r.Groups {
 		info.Groups = append(info.Groups, mgr.groupInfo(&r.Groups[i]))
 	}

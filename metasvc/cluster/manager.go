@@ -83,7 +83,7 @@ func Open(cfg Config) (*Manager, error) {
 		Admit: n.admit, Verify: n.verify, Resolve: n.resolve, AckObserver: n.rollback, Timeout: callTime, Logger: n.log,
 	})
 	n.rpc = serveRPC(n, n.mux.Listener(transport.KindRPC))
-	n.brokers.serve(n.mux.Listener(transport.KindBroker))
+	n.brokers.serve(n.mux)
 	return n, nil
 }
 
@@ -93,7 +93,7 @@ func newNode(cfg Config) (*Manager, error) {
 	}
 	n := &Manager{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
-	n.rollback, n.links = newRollbackDetector(n), newLinks(n, transport.KindRPC, newCaller)
+	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
 	n.brokers = newBrokerConns(n)
 	if cfg.Leaders == nil {
 		n.cfg.Leaders = new(Leaders)

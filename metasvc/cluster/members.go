@@ -142,7 +142,7 @@ func (mgr *Manager) heartbeat(p peer) {
 			mgr.peers.markUnreachable(p.Raft)
 		}
 		if mgr.fresh(p.Raft) == nil {
-			mgr.cfg.Leaders.report(p.Raft, nil)
+			mgr.cfg.Leaders.report(p.Raft, mgr.relayedGroups(p.Raft))
 		}
 		if !starting {
 			mgr.logReachability(p, address, err)

@@ -72,20 +72,18 @@ type rpcServer struct {
 type service struct{ *Manager }
 
 func serveRPC(n *Manager, l net.Listener) *rpcServer {
-	return serveGRPC(l, maxMessage, service{n}, grpc.MaxConcurrentStreams(maxStreams))
+	return serveGRPC(l, maxMessage, &clusterpb.Node_ServiceDesc, service{n}, grpc.MaxConcurrentStreams(maxStreams))
 }
 
-// serveGRPC serves node, which may be nil, on a listener, with messages of at most limit bytes.
-func serveGRPC(l net.Listener, limit int, node clusterpb.NodeServer, more ...grpc.ServerOption) *rpcServer {
+// serveGRPC serves a service on a listener, with messages of at most limit bytes.
+func serveGRPC(l net.Listener, limit int, desc *grpc.ServiceDesc, impl any, more ...grpc.ServerOption) *rpcServer {
 	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append(more,
 		grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
 		grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: keepaliveTime / 2}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
 	)...)}
-	if node != nil {
-		clusterpb.RegisterNodeServer(s.grpc, node)
-	}
+	s.grpc.RegisterService(desc, impl)
 	go func() {
 		defer close(s.done)
 		_ = s.grpc.Serve(l) // until close
@@ -128,8 +126,7 @@ func (s *rpcServer) close() {
 
 // links is a pool of gRPC connections to other nodes, of one kind.
 type links struct {
-	node   *Manager
-	kind   transport.Kind
+	dial   dialFunc
 	open   func(net.Conn) (*grpc.ClientConn, error)
 	mu     sync.Mutex
 	list   map[string]*link // by Raft ID
@@ -143,8 +140,16 @@ type link struct {
 	conn    *grpc.ClientConn
 }
 
-func newLinks(n *Manager, k transport.Kind, open func(net.Conn) (*grpc.ClientConn, error)) *links {
-	return &links{node: n, kind: k, open: open, list: map[string]*link{}}
+// dialFunc connects to a node and returns its identity.
+type dialFunc func(ctx context.Context, raftID, address string) (net.Conn, Identity, error)
+
+// dialRPC is the dialFunc of cluster RPCs.
+func (mgr *Manager) dialRPC(ctx context.Context, raftID, address string) (net.Conn, Identity, error) {
+	return mgr.mux.Dial(ctx, address, transport.Hello{Kind: transport.KindRPC, To: raftID})
+}
+
+func newLinks(dial dialFunc, open func(net.Conn) (*grpc.ClientConn, error)) *links {
+	return &links{dial: dial, open: open, list: map[string]*link{}}
 }
 
 // call invokes a method on the node with the given Raft ID, or on any node at the address
@@ -173,7 +178,7 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 	if k := l.known(raftID, address); k != nil {
 		return k, nil
 	}
-	c, who, err := l.node.mux.Dial(ctx, address, transport.Hello{Kind: l.kind, To: raftID})
+	c, who, err := l.dial(ctx, raftID, address)
 	if err != nil {
 		return nil, err
 	}

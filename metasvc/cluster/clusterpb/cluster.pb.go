@@ -85,7 +85,103 @@ func (x Operation_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Operation_Kind.Descriptor instead.
 func (Operation_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8, 0}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10, 0}
+}
+
+type ProbeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Raft          string                 `protobuf:"bytes,1,opt,name=raft,proto3" json:"raft,omitempty"`
+	WaitMillis    uint32                 `protobuf:"varint,2,opt,name=wait_millis,json=waitMillis,proto3" json:"wait_millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeRequest) Reset() {
+	*x = ProbeRequest{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeRequest) ProtoMessage() {}
+
+func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
+func (*ProbeRequest) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ProbeRequest) GetRaft() string {
+	if x != nil {
+		return x.Raft
+	}
+	return ""
+}
+
+func (x *ProbeRequest) GetWaitMillis() uint32 {
+	if x != nil {
+		return x.WaitMillis
+	}
+	return 0
+}
+
+type ProbeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reached       bool                   `protobuf:"varint,1,opt,name=reached,proto3" json:"reached,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeReply) Reset() {
+	*x = ProbeReply{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeReply) ProtoMessage() {}
+
+func (x *ProbeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
+func (*ProbeReply) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ProbeReply) GetReached() bool {
+	if x != nil {
+		return x.Reached
+	}
+	return false
 }
 
 // Info is the status of a node.
@@ -104,6 +200,7 @@ type Info struct {
 	Slow          bool                   `protobuf:"varint,11,opt,name=slow,proto3" json:"slow,omitempty"`         // log writes are slow
 	Stopping      bool                   `protobuf:"varint,12,opt,name=stopping,proto3" json:"stopping,omitempty"` // takes no leadership
 	Reach         int32                  `protobuf:"varint,13,opt,name=reach,proto3" json:"reach,omitempty"`       // number of peers with connectivity in both directions
+	Reaches       []string               `protobuf:"bytes,30,rep,name=reaches,proto3" json:"reaches,omitempty"`    // Raft IDs of the peers that answer its heartbeats
 	Attached      bool                   `protobuf:"varint,14,opt,name=attached,proto3" json:"attached,omitempty"` // groups and dropped are valid
 	Groups        []*GroupInfo           `protobuf:"bytes,15,rep,name=groups,proto3" json:"groups,omitempty"`
 	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`                             // deleted replicas; only group, term and last are set
@@ -116,7 +213,7 @@ type Info struct {
 
 func (x *Info) Reset() {
 	*x = Info{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -128,7 +225,7 @@ func (x *Info) String() string {
 func (*Info) ProtoMessage() {}
 
 func (x *Info) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -141,7 +238,7 @@ func (x *Info) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Info.ProtoReflect.Descriptor instead.
 func (*Info) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Info) GetNode() string {
@@ -235,6 +332,13 @@ func (x *Info) GetReach() int32 {
 	return 0
 }
 
+func (x *Info) GetReaches() []string {
+	if x != nil {
+		return x.Reaches
+	}
+	return nil
+}
+
 func (x *Info) GetAttached() bool {
 	if x != nil {
 		return x.Attached
@@ -299,7 +403,7 @@ type GroupInfo struct {
 
 func (x *GroupInfo) Reset() {
 	*x = GroupInfo{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -311,7 +415,7 @@ func (x *GroupInfo) String() string {
 func (*GroupInfo) ProtoMessage() {}
 
 func (x *GroupInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -324,7 +428,7 @@ func (x *GroupInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupInfo.ProtoReflect.Descriptor instead.
 func (*GroupInfo) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GroupInfo) GetGroup() uint32 {
@@ -429,7 +533,7 @@ type Placed struct {
 
 func (x *Placed) Reset() {
 	*x = Placed{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +545,7 @@ func (x *Placed) String() string {
 func (*Placed) ProtoMessage() {}
 
 func (x *Placed) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +558,7 @@ func (x *Placed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placed.ProtoReflect.Descriptor instead.
 func (*Placed) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Placed) GetRevision() uint64 {
@@ -482,7 +586,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -494,7 +598,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -507,7 +611,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -535,7 +639,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +651,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +664,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HeartbeatReply) GetInfo() *Info {
@@ -588,7 +692,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -600,7 +704,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -613,7 +717,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *JoinRequest) GetListeners() map[string]string {
@@ -649,7 +753,7 @@ type Former struct {
 
 func (x *Former) Reset() {
 	*x = Former{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +765,7 @@ func (x *Former) String() string {
 func (*Former) ProtoMessage() {}
 
 func (x *Former) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +778,7 @@ func (x *Former) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Former.ProtoReflect.Descriptor instead.
 func (*Former) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Former) GetRaft() string {
@@ -712,7 +816,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +828,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +841,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -791,7 +895,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +907,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +920,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Operation) GetKind() Operation_Kind {
@@ -880,7 +984,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +996,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1009,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Outcome) GetError() *kernelpb.Error {
@@ -947,7 +1051,7 @@ type SegmentRequest struct {
 
 func (x *SegmentRequest) Reset() {
 	*x = SegmentRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1063,7 @@ func (x *SegmentRequest) String() string {
 func (*SegmentRequest) ProtoMessage() {}
 
 func (x *SegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1076,7 @@ func (x *SegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentRequest.ProtoReflect.Descriptor instead.
 func (*SegmentRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SegmentRequest) GetGroup() uint32 {
@@ -1005,7 +1109,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1017,7 +1121,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1030,7 +1134,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BackupRequest) GetGroup() uint32 {
@@ -1050,7 +1154,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1166,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1179,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Chunk) GetData() []byte {
@@ -1089,7 +1193,14 @@ var File_metasvc_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\x98\x05\n" +
+	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"C\n" +
+	"\fProbeRequest\x12\x12\n" +
+	"\x04raft\x18\x01 \x01(\tR\x04raft\x12\x1f\n" +
+	"\vwait_millis\x18\x02 \x01(\rR\n" +
+	"waitMillis\"&\n" +
+	"\n" +
+	"ProbeReply\x12\x18\n" +
+	"\areached\x18\x01 \x01(\bR\areached\"\xb2\x05\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1104,7 +1215,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	" \x01(\bR\x03low\x12\x12\n" +
 	"\x04slow\x18\v \x01(\bR\x04slow\x12\x1a\n" +
 	"\bstopping\x18\f \x01(\bR\bstopping\x12\x14\n" +
-	"\x05reach\x18\r \x01(\x05R\x05reach\x12\x1a\n" +
+	"\x05reach\x18\r \x01(\x05R\x05reach\x12\x18\n" +
+	"\areaches\x18\x1e \x03(\tR\areaches\x12\x1a\n" +
 	"\battached\x18\x0e \x01(\bR\battached\x122\n" +
 	"\x06groups\x18\x0f \x03(\v2\x1a.trivium.cluster.GroupInfoR\x06groups\x124\n" +
 	"\adropped\x18\x10 \x03(\v2\x1a.trivium.cluster.GroupInfoR\adropped\x12/\n" +
@@ -1192,7 +1304,11 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04Join\x12\x1c.trivium.cluster.JoinRequest\x1a\x1a.trivium.cluster.JoinReply\x12?\n" +
 	"\aOperate\x12\x1a.trivium.cluster.Operation\x1a\x18.trivium.cluster.Outcome\x12D\n" +
 	"\aSegment\x12\x1f.trivium.cluster.SegmentRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12B\n" +
-	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x01B9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
+	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x012\xb9\x01\n" +
+	"\x04Peer\x124\n" +
+	"\x04Ping\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.kernel.Empty\x12C\n" +
+	"\x05Probe\x12\x1d.trivium.cluster.ProbeRequest\x1a\x1b.trivium.cluster.ProbeReply\x126\n" +
+	"\x06Status\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.cluster.InfoB9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
 
 var (
 	file_metasvc_cluster_clusterpb_cluster_proto_rawDescOnce sync.Once
@@ -1207,50 +1323,59 @@ func file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_metasvc_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_metasvc_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(Operation_Kind)(0),    // 0: trivium.cluster.Operation.Kind
-	(*Info)(nil),           // 1: trivium.cluster.Info
-	(*GroupInfo)(nil),      // 2: trivium.cluster.GroupInfo
-	(*Placed)(nil),         // 3: trivium.cluster.Placed
-	(*Refusal)(nil),        // 4: trivium.cluster.Refusal
-	(*HeartbeatReply)(nil), // 5: trivium.cluster.HeartbeatReply
-	(*JoinRequest)(nil),    // 6: trivium.cluster.JoinRequest
-	(*Former)(nil),         // 7: trivium.cluster.Former
-	(*JoinReply)(nil),      // 8: trivium.cluster.JoinReply
-	(*Operation)(nil),      // 9: trivium.cluster.Operation
-	(*Outcome)(nil),        // 10: trivium.cluster.Outcome
-	(*SegmentRequest)(nil), // 11: trivium.cluster.SegmentRequest
-	(*BackupRequest)(nil),  // 12: trivium.cluster.BackupRequest
-	(*Chunk)(nil),          // 13: trivium.cluster.Chunk
-	nil,                    // 14: trivium.cluster.Info.ListenersEntry
-	nil,                    // 15: trivium.cluster.JoinRequest.ListenersEntry
-	(*kernelpb.Error)(nil), // 16: trivium.kernel.Error
+	(*ProbeRequest)(nil),   // 1: trivium.cluster.ProbeRequest
+	(*ProbeReply)(nil),     // 2: trivium.cluster.ProbeReply
+	(*Info)(nil),           // 3: trivium.cluster.Info
+	(*GroupInfo)(nil),      // 4: trivium.cluster.GroupInfo
+	(*Placed)(nil),         // 5: trivium.cluster.Placed
+	(*Refusal)(nil),        // 6: trivium.cluster.Refusal
+	(*HeartbeatReply)(nil), // 7: trivium.cluster.HeartbeatReply
+	(*JoinRequest)(nil),    // 8: trivium.cluster.JoinRequest
+	(*Former)(nil),         // 9: trivium.cluster.Former
+	(*JoinReply)(nil),      // 10: trivium.cluster.JoinReply
+	(*Operation)(nil),      // 11: trivium.cluster.Operation
+	(*Outcome)(nil),        // 12: trivium.cluster.Outcome
+	(*SegmentRequest)(nil), // 13: trivium.cluster.SegmentRequest
+	(*BackupRequest)(nil),  // 14: trivium.cluster.BackupRequest
+	(*Chunk)(nil),          // 15: trivium.cluster.Chunk
+	nil,                    // 16: trivium.cluster.Info.ListenersEntry
+	nil,                    // 17: trivium.cluster.JoinRequest.ListenersEntry
+	(*kernelpb.Error)(nil), // 18: trivium.kernel.Error
+	(*kernelpb.Empty)(nil), // 19: trivium.kernel.Empty
 }
 var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
-	14, // 0: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
-	2,  // 1: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
-	2,  // 2: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
-	3,  // 3: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
-	1,  // 4: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
-	4,  // 5: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
-	15, // 6: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
-	7,  // 7: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
-	4,  // 8: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
+	16, // 0: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
+	4,  // 1: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
+	4,  // 2: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
+	5,  // 3: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
+	3,  // 4: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
+	6,  // 5: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
+	17, // 6: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
+	9,  // 7: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
+	6,  // 8: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
 	0,  // 9: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
-	16, // 10: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
-	1,  // 11: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
-	6,  // 12: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
-	9,  // 13: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
-	11, // 14: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
-	12, // 15: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
-	5,  // 16: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
-	8,  // 17: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
-	10, // 18: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
-	13, // 19: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
-	13, // 20: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
-	16, // [16:21] is the sub-list for method output_type
-	11, // [11:16] is the sub-list for method input_type
+	18, // 10: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
+	3,  // 11: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
+	8,  // 12: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
+	11, // 13: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
+	13, // 14: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
+	14, // 15: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
+	19, // 16: trivium.cluster.Peer.Ping:input_type -> trivium.kernel.Empty
+	1,  // 17: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
+	19, // 18: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
+	7,  // 19: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
+	10, // 20: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
+	12, // 21: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
+	15, // 22: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
+	15, // 23: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
+	19, // 24: trivium.cluster.Peer.Ping:output_type -> trivium.kernel.Empty
+	2,  // 25: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
+	3,  // 26: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
+	19, // [19:27] is the sub-list for method output_type
+	11, // [11:19] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -1267,9 +1392,9 @@ func file_metasvc_cluster_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc), len(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_metasvc_cluster_clusterpb_cluster_proto_goTypes,
 		DependencyIndexes: file_metasvc_cluster_clusterpb_cluster_proto_depIdxs,

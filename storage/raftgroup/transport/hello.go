@@ -13,8 +13,8 @@ import (
 // Each is a magic word, a 2-byte big-endian length and a body in the encoding of package
 // codec. Nothing else is sent before the answer.
 const (
-	helloMagic  = "TRH3"
-	answerMagic = "TRA3"
+	helloMagic  = "TRH4"
+	answerMagic = "TRA4"
 	// maxHello limits the size of a hello or an answer, in bytes.
 	maxHello = 8 << 10
 	// maxReason bounds the text of a refusal in bytes.
@@ -29,6 +29,7 @@ const (
 	KindGroup  Kind = 1 + iota // Raft RPCs of one group
 	KindRPC                    // gRPC of package cluster
 	KindBroker                 // gRPC between brokers
+	KindTunnel                 // carries another connection to Hello.Target
 )
 
 // Identity is the identity that a node claims.
@@ -43,10 +44,11 @@ type Identity struct {
 
 // Hello is the first message of the dialing side.
 type Hello struct {
-	Kind  Kind
-	Group uint32 // KindGroup only
-	From  Identity
-	To    string // Raft ID of the intended peer; "" for any node
+	Kind   Kind
+	Group  uint32 // KindGroup only
+	From   Identity
+	To     string // Raft ID of the intended peer; "" for any node
+	Target string // KindTunnel only: Raft ID of the node at which the tunnel ends
 }
 
 // Refusal is the rejection of a connection or request. Code is for programs and Reason for
@@ -122,7 +124,7 @@ func readFrame(r io.Reader, magic string) (*codec.Reader, error) {
 func writeHello(w io.Writer, h Hello) error {
 	b := codec.AppendUint([]byte{byte(h.Kind)}, uint64(h.Group))
 	b = codec.AppendString(appendIdentity(b, h.From), h.To)
-	return writeFrame(w, helloMagic, b)
+	return writeFrame(w, helloMagic, codec.AppendString(b, h.Target))
 }
 
 func readHello(r io.Reader) (Hello, error) {
@@ -130,7 +132,7 @@ func readHello(r io.Reader) (Hello, error) {
 	if err != nil {
 		return Hello{}, err
 	}
-	h := Hello{Kind: Kind(f.Byte()), Group: uint32(f.Uint()), From: readIdentity(f), To: f.String()}
+	h := Hello{Kind: Kind(f.Byte()), Group: uint32(f.Uint()), From: readIdentity(f), To: f.String(), Target: f.String()}
 	if err := f.Done(); err != nil {
 		return Hello{}, errors.Join(errHello, err)
 	}

@@ -98,6 +98,7 @@ func NewMux(cfg MuxConfig) *Mux {
 		pending: newPendingHandshakes(maxPendingHandshakes),
 		kinds: map[Kind]*chanListener{
 			KindRPC: newChanListener(cfg.Listener.Addr(), rpcBacklog), KindBroker: newChanListener(cfg.Listener.Addr(), rpcBacklog),
+			KindTunnel: newChanListener(cfg.Listener.Addr(), rpcBacklog),
 		},
 		groups: map[uint32]*layer{},
 	}
@@ -168,12 +169,18 @@ func (m *Mux) accept() {
 			}
 			continue
 		}
-		if !m.pending.add(c) {
-			_ = c.Close() // too many pending handshakes, or closing
-			continue
-		}
-		m.work.Go(func() { m.handle(c) })
+		m.Serve(c)
 	}
+}
+
+// Serve treats c like a connection from the listener. It does not block, and must not be called
+// during or after Close.
+func (m *Mux) Serve(c net.Conn) {
+	if !m.pending.add(c) {
+		_ = c.Close() // too many pending handshakes, or closing
+		return
+	}
+	m.work.Go(func() { m.handle(c) })
 }
 
 // handle reads a connection's hello and dispatches it.
@@ -240,10 +247,15 @@ func (m *Mux) self() Identity {
 // identity. If the peer refuses, the error is a [*Refusal] and the identity is still
 // returned.
 func (m *Mux) Dial(ctx context.Context, addr string, h Hello) (net.Conn, Identity, error) {
+	return m.DialWith(ctx, m.cfg.Dial, addr, h)
+}
+
+// DialWith is Dial with a replacement for MuxConfig.Dial.
+func (m *Mux) DialWith(ctx context.Context, dial func(context.Context, string) (net.Conn, error), addr string, h Hello) (net.Conn, Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
-	c, err := m.cfg.Dial(ctx, addr)
+	c, err := dial(ctx, addr)
 	if err != nil {
 		return nil, Identity{}, err
 	}
