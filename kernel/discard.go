@@ -39,7 +39,7 @@ const (
 	DiscardRouteFailed                         // a topic route could not publish it
 	DiscardCorrupt                             // unreadable
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
-	DiscardUnreachable                         // the node of a live subscriber was unreachable
+	DiscardUnreachable                         // the node of a live subscriber or exclusive queue was unreachable
 	numDiscardReasons
 )
 
@@ -67,7 +67,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardWill:           {"will_failed", "failed to publish a will"},
 	DiscardDelayed:        {"delayed_failed", "the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
 	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
-	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber is unreachable or too slow"},
+	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber or exclusive queue is unreachable or too slow"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 }
 

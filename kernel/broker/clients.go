@@ -96,6 +96,13 @@ func (s *clients) isClosing() bool {
 	}
 }
 
+// find returns a connection, or nil.
+func (s *clients) find(id kernel.ConnectionID) *Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byID[id]
+}
+
 func (s *clients) list() []*Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,10 +121,8 @@ func (s *clients) Connections() (list []status.Connection) {
 
 // CloseConnection implements status.Clients.
 func (s *clients) CloseConnection(id kernel.ConnectionID, reason string) error {
-	s.mu.Lock()
-	c, ok := s.byID[id]
-	s.mu.Unlock()
-	if !ok {
+	c := s.find(id)
+	if c == nil {
 		return kernel.Errorf(kernel.CodeNotFound, "connection", "", "there is no such connection")
 	}
 	s.log.Info().Uint64("connection", uint64(id)).Str("user", c.Identity().User).Str("reason", reason).Msg("connection closed by an operator")

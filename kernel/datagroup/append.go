@@ -50,6 +50,7 @@ type entry struct {
 
 	result   kernel.Result
 	complete bool // result is final
+	dropped  bool // the publisher was confirmed during an outage, and gets no result
 }
 
 // Wait implements Group.
@@ -111,12 +112,24 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	if e.size > maxAppendBytes {
 		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
 	}
+	err := g.enqueue(e)
+	if err == ErrDropped {
+		g.reportDropped(e)
+		return nil
+	}
+	return err
+}
+
+// enqueue adds an entry to the queue. Errors: ErrDropped, errClosed, errQueueLimit.
+func (g *group) enqueue(e *entry) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	q := &g.queue
 	switch {
 	case g.client.ctx.Err() != nil:
 		return errClosed
+	case g.outage.drops(e.targets):
+		return ErrDropped
 	case q.bytes >= maxQueueBytes:
 		return errQueueLimit
 	case q.bytes == 0:
@@ -124,6 +137,10 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	q.entries = append(q.entries, e)
 	q.bytes += e.size
+	if !g.outage.watching && g.mayDrop() {
+		g.outage.watching = true
+		go g.watchOutage()
+	}
 	if q.sending {
 		kernel.Signal(q.wake)
 		return nil
@@ -240,6 +257,17 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 	if len(list) > 0 && err != nil && err != error(errClosed) {
 		g.client.cfg.Logger.Debug().Err(err).Int("messages", len(list)).Msg("failed to reach a data group in time; the publishes fail")
 	}
+	g.reportUnanswered(list)
+}
+
+// reportUnanswered is report for entries that got no outcome from a leader. Those without an error
+// were dropped, because the process has ended.
+func (g *group) reportUnanswered(list []*entry) {
+	for _, e := range list {
+		if e.result.Err == nil && !e.dropped {
+			g.countDropped(e)
+		}
+	}
 	g.report(list)
 }
 
@@ -286,6 +314,9 @@ func (q *appendQueue) trim() (n int) {
 func (g *group) report(list []*entry) {
 	var flush []kernel.Completion
 	for _, e := range list {
+		if e.dropped {
+			continue
+		}
 		if e.done == nil {
 			if e.result.Err != nil && e.targets != nil {
 				g.client.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Err: e.result.Err})
@@ -318,7 +349,8 @@ type appendStream struct {
 
 	// Only run uses these.
 	slots      map[*Targets]uint32
-	partitions int // in slots
+	partitions int    // in slots
+	revision   uint64 // group.markRevision when slots was last cleared
 
 	// group.mu guards these.
 	base     uint64 // number of the first queued entry
@@ -364,6 +396,9 @@ func (s *appendStream) run() error {
 		case <-s.queue.wake:
 		case <-located:
 		case err := <-ended:
+			if err != rpc.ErrNotLeader && s.mayDrop() { // a node that was killed must not cause nacks
+				s.dropIfUnreachable(s.client.ctx, nil)
+			}
 			s.resolve(err)
 			if s.pressure != nil {
 				s.refuseQueued(s.pressure)
@@ -383,6 +418,11 @@ func (s *appendStream) idle() bool {
 func (s *appendStream) next() []*datagrouppb.Append {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if revision := s.markRevision(); revision != s.revision {
+		s.revision = revision
+		clear(s.slots)
+		s.partitions = 0
+	}
 	unsent, size := s.queue.entries[s.sent:], 0
 	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
 	for _, e := range unsent {
@@ -397,6 +437,7 @@ func (s *appendStream) next() []*datagrouppb.Append {
 				s.partitions = 0
 			}
 			e.msg.Slot, e.msg.Targets = uint32(len(s.slots)+1), encodeTargets(e.targets)
+			e.msg.Targets.Revision = max(e.targets.Revision, s.revision)
 			s.slots[e.targets] = e.msg.Slot
 			s.partitions += len(e.targets.Partitions)
 			size += len(e.targets.Partitions) * 2 * len(kernel.TopicID{})
@@ -416,6 +457,7 @@ func (s *appendStream) receive() error {
 			return rpc.Error(err)
 		}
 		s.mu.Lock()
+		s.outage.dropped = nil
 		for _, run := range msg.Runs {
 			res := kernel.Result{Offset: run.Offset, Err: run.Error.Err()}
 			first, again := run.First-s.base, notApplied(res.Err)
@@ -474,5 +516,5 @@ func (s *appendStream) resolve(cause error) {
 	}
 	s.queue.trim()
 	s.mu.Unlock()
-	s.report(list)
+	s.reportUnanswered(list)
 }

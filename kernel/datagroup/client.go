@@ -32,8 +32,11 @@ var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopp
 type Config struct {
 	Router *rpc.Router
 	Logger zerolog.Logger
-	// Discards counts the appends that fail without a Completion to report to. It may be nil.
+	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
+	// may be nil.
 	Discards *kernel.Discards
+	// Outages may be nil; appends then wait until an unreachable process has ended.
+	Outages Outages
 }
 
 // Client is a node's access to all data groups. It is safe for concurrent use.
@@ -66,7 +69,8 @@ func (c *Client) Close() { c.cancel() }
 //
 // An append that no leader has applied waits for the next one, in order, for up to 30 s, and then
 // completes with CodeUnavailable. One whose outcome is unknown completes with CodeUnknown. Appends
-// to a process that has ended count as stored, because its queues were deleted.
+// to a process that has ended count as stored, because its queues were deleted. So do those to the
+// exclusive queues of a process that no node reaches; see Outages.
 //
 // A consumer joins again at each new leader. Its Receiver gets the unacked records again unless it
 // is a kernel.Holder. An exclusive consumer of a replicated queue ends with CodeFenced instead.
@@ -182,6 +186,7 @@ type group struct {
 	dialing bool
 	waiters int // for a link
 	queue   appendQueue
+	outage  outage
 }
 
 // admitting returns local if it takes appends, and otherwise nil. The caller holds mu.

@@ -178,8 +178,10 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 	for _, part := range t.set.Partitions {
 		req.Partitions = append(req.Partitions, &datagrouppb.TopicPartition{Topic: part.Topic[:], Index: part.Index})
 	}
+	ctx, stop := p.s.cfg.Groups.UntilDropped(ctx, t.location, t.set)
+	defer stop()
 	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(ctx, req)
-	if kernel.CodeOf(err) == kernel.CodeDropped { // the queues ended with their process
+	if kernel.CodeOf(err) == kernel.CodeDropped || context.Cause(ctx) == datagroup.ErrDropped { // the queues end with their process or owner
 		return nil
 	}
 	return err

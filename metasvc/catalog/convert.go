@@ -244,7 +244,7 @@ func encodeQueue(v *kernel.Queue) *pb.Queue {
 	}
 	return &pb.Queue{
 		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive,
-		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer),
+		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer), Incomplete: v.Incomplete,
 	}
 }
 
@@ -254,7 +254,7 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 	}
 	return &kernel.Queue{
 		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive,
-		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer),
+		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer), Incomplete: m.Incomplete,
 	}
 }
 

@@ -1424,6 +1424,7 @@ type Queue struct {
 	Owner         uint64                 `protobuf:"varint,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Arguments     []*Argument            `protobuf:"bytes,6,rep,name=arguments,proto3" json:"arguments,omitempty"`
 	Declarer      []byte                 `protobuf:"bytes,7,opt,name=declarer,proto3" json:"declarer,omitempty"`
+	Incomplete    bool                   `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1505,6 +1506,13 @@ func (x *Queue) GetDeclarer() []byte {
 		return x.Declarer
 	}
 	return nil
+}
+
+func (x *Queue) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 type Group struct {
@@ -2783,7 +2791,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05dedup\x18\x04 \x01(\x12R\x05dedup\x12\x1c\n" +
-	"\tevictable\x18\x05 \x01(\bR\tevictable\"\xdf\x01\n" +
+	"\tevictable\x18\x05 \x01(\bR\tevictable\"\xff\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x18\n" +
 	"\adurable\x18\x02 \x01(\bR\adurable\x12\x1f\n" +
@@ -2792,7 +2800,10 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\texclusive\x18\x04 \x01(\bR\texclusive\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\x04R\x05owner\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x1a\n" +
-	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xf0\x02\n" +
+	"\bdeclarer\x18\a \x01(\fR\bdeclarer\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\b \x01(\bR\n" +
+	"incomplete\"\xf0\x02\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12;\n" +
 	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x14\n" +
