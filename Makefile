@@ -118,6 +118,11 @@ bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -timeout 1h -run '^$$' \
 		-bench 'Transactions|StreamReplay' -benchtime $(or $(MESSAGES),500000)x ./integration/amqp -rabbitmq "$$rabbitmq"
 
+.PHONY: bench-failures
+bench-failures: build ## time clients during node and link failures beside RabbitMQ (needs root); ONLY=Trivium or RabbitMQ
+	$(if $(filter Trivium,$(ONLY)),,rabbitmq=$$(sh integration/differential/install.sh) &&) TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -timeout 30m \
+		-run '^$$' -bench 'FailedNode/$(ONLY)' -benchtime 1x ./integration/bench -rabbitmq "$${rabbitmq:-}"
+
 bench-cluster: build ## compare three nodes with three RabbitMQ nodes
 	python3 integration/bench/cluster.py $(BIN)
 

@@ -37,15 +37,33 @@ func StartRabbitMQ(t testing.TB, prefix string) Addresses {
 	config, plugins := filepath.Join(dir, "rabbitmq.conf"), filepath.Join(dir, "enabled_plugins")
 	Must(t, os.WriteFile(config, fmt.Appendf(nil, rabbitMQConfig, at.AMQP, httpPort), 0o600))
 	Must(t, os.WriteFile(plugins, []byte("[rabbitmq_management].\n"), 0o600))
-	env := append(os.Environ(),
-		"PATH="+filepath.Join(prefix, "bin")+":"+os.Getenv("PATH"),
-		"HOME="+dir,
+	env := append(rabbitMQEnvironment(prefix, dir),
 		"ERL_EPMD_ADDRESS=127.0.0.1",
 		"ERL_EPMD_PORT="+epmdPort,
 		"RABBITMQ_DIST_PORT="+freePort(),
 		"RABBITMQ_NODENAME=reference@localhost",
-		"RABBITMQ_CONFIG_FILE="+config,
-		"RABBITMQ_ENABLED_PLUGINS_FILE="+plugins,
+	)
+	start := func(program string, listeners ...string) {
+		cmd := exec.Command(filepath.Join(prefix, program))
+		cmd.Dir = dir
+		cmd.Env = env
+		runUntilCleanup(t, cmd)
+		awaitListeners(t, listeners...)
+	}
+	// Erlang would otherwise start epmd as a daemon that outlives the test.
+	start("lib/erlang/bin/epmd", "127.0.0.1:"+epmdPort)
+	start("lib/rabbitmq/sbin/rabbitmq-server", at.AMQP, at.HTTP)
+	return at
+}
+
+// rabbitMQEnvironment returns the environment of a RabbitMQ whose configuration and data are in dir.
+func rabbitMQEnvironment(prefix, dir string) []string {
+	return append(os.Environ(),
+		"PATH="+filepath.Join(prefix, "bin")+":"+os.Getenv("PATH"),
+		"HOME="+dir,
+		"ERL_CRASH_DUMP="+os.DevNull,
+		"RABBITMQ_CONFIG_FILE="+filepath.Join(dir, "rabbitmq.conf"),
+		"RABBITMQ_ENABLED_PLUGINS_FILE="+filepath.Join(dir, "enabled_plugins"),
 		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "data"),
 		"RABBITMQ_LOG_BASE="+dir,
 		"RABBITMQ_LOGS=-",
@@ -54,31 +72,32 @@ func StartRabbitMQ(t testing.TB, prefix string) Addresses {
 		// The start script then execs the Erlang VM, so there is one process to kill.
 		"RUNNING_UNDER_SYSTEMD=true",
 	)
-	start := func(program string, listeners ...string) {
-		cmd, out := exec.Command(filepath.Join(prefix, program)), newOutput()
-		cmd.Dir = dir
-		cmd.Env = env
-		cmd.Stdout = out
-		cmd.Stderr = out
-		cmd.WaitDelay = stopTimeout
-		dieWithParent(cmd)
-		Must(t, cmd.Start())
-		t.Cleanup(func() {
-			_ = cmd.Process.Kill()
-			_ = cmd.Wait()
-			if t.Failed() {
-				t.Logf("%s output (end):\n%s", program, out.tail())
-			}
-		})
-		for _, addr := range listeners {
-			Wait(t, 5*time.Minute, program+" listens on "+addr, func() bool {
-				conn, err := net.Dial("tcp", addr)
-				return err == nil && conn.Close() == nil
-			})
+}
+
+// runUntilCleanup starts a command, kills it when the test ends, and logs its output after a failure.
+func runUntilCleanup(t testing.TB, cmd *exec.Cmd) {
+	t.Helper()
+	out := newOutput()
+	cmd.Stdout = out
+	cmd.Stderr = out
+	cmd.WaitDelay = stopTimeout
+	dieWithParent(cmd)
+	Must(t, cmd.Start())
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		if t.Failed() {
+			t.Logf("output of %s (end):\n%s", cmd, out.tail())
 		}
+	})
+}
+
+func awaitListeners(t testing.TB, addresses ...string) {
+	t.Helper()
+	for _, addr := range addresses {
+		Wait(t, 5*time.Minute, "RabbitMQ listens on "+addr, func() bool {
+			conn, err := net.Dial("tcp", addr)
+			return err == nil && conn.Close() == nil
+		})
 	}
-	// Erlang would otherwise start epmd as a daemon that outlives the test.
-	start("lib/erlang/bin/epmd", "127.0.0.1:"+epmdPort)
-	start("lib/rabbitmq/sbin/rabbitmq-server", at.AMQP, at.HTTP)
-	return at
 }

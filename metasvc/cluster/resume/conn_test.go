@@ -96,7 +96,7 @@ func TestCheckNoticesOnlyACutPath(t *testing.T) {
 	for range idleChecks + answerChecks {
 		dialer.Check()
 	}
-	for deadline := time.Now().Add(20 * time.Second); dialer.Stalled(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(20 * time.Second); dialer.Stalled(); <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the ping on a working path got no answer")
 		}
