@@ -47,9 +47,12 @@ type ConsumerOptions struct {
 	Priority int
 	// Timeout overrides Limits.ConsumerTimeout if it is positive.
 	Timeout time.Duration
-	// WasActive is set when a consumer that has received records rejoins after a failover.
-	// It then remains its group's single active consumer.
+	// WasActive is set when the single active consumer of a group rejoins after a leader change.
+	// It then keeps that role.
 	WasActive bool
+	// Since is the time at which a consumer that rejoins first joined, in Unix nanoseconds, and
+	// otherwise 0. It restores the order in which standby consumers become active.
+	Since int64
 	// Fetches makes the consumer receive records only through a Fetch, under a lock
 	// timeout. It needs no Receiver and must not be given credit.
 	Fetches bool
@@ -132,15 +135,21 @@ type FlowController interface {
 	Admit(records, bytes int) bool
 }
 
-// Holder is a Receiver that keeps its unacked deliveries across a failover.
+// Holder is a Receiver that is told which unacked deliveries it could not keep across a leader
+// change.
 type Holder interface {
 	Receiver
-	// Holding returns the unacked deliveries, except committed or pending QoS 2 ones.
-	// Nothing is delivered during the call, and later acks go to the new leader.
-	Holding() []RecordID
-	// Lost reports which of those records went to another consumer. Unsent ones must be
-	// dropped, and their pending QoS 2 state no longer exists.
-	Lost(places []RecordID)
+	// Lost reports records that may go to another consumer. Unsent ones must be dropped, and
+	// their pending QoS 2 state no longer exists.
+	Lost(records []RecordID)
+}
+
+// RoleReceiver is a Receiver that is told its role in a group with a single active consumer.
+type RoleReceiver interface {
+	Receiver
+	// SetActive reports that the consumer has become the active one, or was preempted. It must
+	// not block.
+	SetActive(active bool)
 }
 
 // TransientMessage is a publish being delivered to non-durable subscribers. It is valid

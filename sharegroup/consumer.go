@@ -27,9 +27,12 @@ type Options struct {
 	Pull bool
 	// Priority ranks the consumer for Pump and for Policy.SingleActive; higher is first.
 	Priority int
-	// WasActive means that the consumer received records from the previous leader, so it
-	// is preferred as the single active consumer.
+	// WasActive means that the consumer was the single active consumer at the previous leader.
+	// It counts only under Policy.DeferElection.
 	WasActive bool
+	// Since, if positive, orders the consumers that joined an earlier leader. They precede all
+	// others as candidates for the single active consumer.
+	Since int64
 	// Timeout overrides Policy.ConsumerTimeout unless it is 0. Negative is unlimited.
 	Timeout int64
 	// Batch gives the consumer a run of records per turn instead of one. See
@@ -82,8 +85,11 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	m := &consumer{
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
-		wasActive: opt.WasActive, joined: g.joins, batch: opt.Batch,
+		wasActive: opt.WasActive && g.policy.DeferElection, joined: 1<<63 | g.joins, batch: opt.Batch,
 		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto || opt.Pull, fetchLimit: unlimited},
+	}
+	if opt.Since > 0 {
+		m.joined = uint64(opt.Since)
 	}
 	g.joins++
 	if !m.pull {

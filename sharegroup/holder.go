@@ -143,7 +143,10 @@ func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
 // credit and without a lock timeout, unless another holds it. Unread records before it
 // become requeued, since they must have been delivered earlier, unless they are ranked.
 // The caller should rank the records up to offset first; any left get level 0.
-func (w *Window) Reacquire(id ConsumerID, offset int64) bool {
+func (w *Window) Reacquire(id ConsumerID, offset int64) bool { return w.reacquire(id, offset, true) }
+
+// reacquire is Reacquire, which adds to the delivery count if counted is set.
+func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 	o := w.o
 	if o == nil || offset < w.ackFloor || offset >= o.end || w.Settled(offset) {
 		return false
@@ -167,7 +170,10 @@ func (w *Window) Reacquire(id ConsumerID, offset int64) bool {
 	o.removeRequeued(p, i)
 	o.acquisition++
 	s := &p.slots[i]
-	*s = slot{id, bump(s.acquired), s.failed, o.acquisition, 0}
+	*s = slot{id, s.acquired, s.failed, o.acquisition, 0}
+	if counted {
+		s.acquired = bump(s.acquired)
+	}
 	p.held |= 1 << i
 	h := o.lookup(id)
 	if h == nil {

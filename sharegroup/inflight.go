@@ -14,6 +14,7 @@ type inFlight struct {
 	next           int64 // the next unread record; never a settled one
 	gap            int64 // next..gap-1 is known to hold no settled or closing offset
 	redeliverBelow int64 // records below may have been delivered before next passed them
+	inherited      int64 // records below may be held by consumers of an earlier leader; 0 after a seek
 	failedBelow    int64 // records below may have failed under an earlier leader
 	ahead          int64 // settled offsets at or above next
 
@@ -51,6 +52,7 @@ type inFlight struct {
 // delivery mark.
 func (w *Window) Lead(term uint64, end int64, policy Policy) {
 	w.o = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor), redeliverBelow: w.deliveryMark}
+	w.o.inherited = min(w.highestMark(), w.o.end)
 	w.open()
 }
 

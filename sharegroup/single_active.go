@@ -24,14 +24,14 @@ func (g *Group) elect() {
 	}
 	var best *consumer
 	for _, m := range g.byID {
-		if !m.pull && !m.stopped && (best == nil || g.compareCandidates(m, best) < 0) {
+		if m.pull || m.stopped || g.active == nil && g.policy.DeferElection && !m.wasActive {
+			continue
+		}
+		if best == nil || g.compareCandidates(m, best) < 0 {
 			best = m
 		}
 	}
 	old := g.active
-	if old == nil && best != nil && g.policy.DeferElection && !best.wasActive {
-		best = nil
-	}
 	preempted := old != nil && g.policy.Preempt && best.priority > old.priority
 	g.draining = preempted && g.Held(old.Consumer) > 0
 	if old == nil || preempted && !g.draining {

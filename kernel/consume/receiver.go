@@ -67,8 +67,5 @@ type countingHolder struct {
 	holder kernel.Holder
 }
 
-// Holding implements kernel.Holder.
-func (h countingHolder) Holding() []kernel.RecordID { return h.holder.Holding() }
-
 // Lost implements kernel.Holder.
 func (h countingHolder) Lost(records []kernel.RecordID) { h.holder.Lost(records) }

@@ -72,8 +72,9 @@ func (c *Client) Close() { c.cancel() }
 // to a process that has ended count as stored, because its queues were deleted. So do those to the
 // exclusive queues of a process that no node reaches; see Outages.
 //
-// A consumer joins again at each new leader. Its Receiver gets the unacked records again unless it
-// is a kernel.Holder. An exclusive consumer of a replicated queue ends with CodeFenced instead.
+// A consumer joins again at each new leader. It keeps its unacked records and its role, and its
+// uncommitted acks are sent again, unless it comes after the leader's claim period. The records
+// are then delivered again, and an exclusive consumer ends with CodeFenced.
 // A fetching consumer joins only at this node's leader, is a Fetcher, and ends with the term.
 func (c *Client) Group(loc kernel.Location) Group { return c.group(loc) }
 
@@ -118,7 +119,7 @@ func (c opsConn) Invoke(ctx context.Context, method string, req, reply any, opts
 }
 
 // SetLocal makes local serve loc, for this node and the others, until ctx ends. It does not block.
-func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Group) {
+func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Leader) {
 	if loc.Process != 0 {
 		c.process.Store(uint32(loc.Process))
 	}
@@ -128,7 +129,7 @@ func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Group)
 	if ctx.Err() != nil { // it must not replace a later term
 		return
 	}
-	s := newServer(ctx, c.cfg.Router, local)
+	s := newServer(ctx, g, local)
 	g.local = s
 	g.update()
 	c.cfg.Router.Register(ctx, loc, &datagrouppb.Streams_ServiceDesc, s)
@@ -142,7 +143,7 @@ func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Group)
 	})
 }
 
-// Pause holds back new appends and QoS 2 calls for a group that this node leads, on all nodes.
+// Pause holds back new appends, acks and QoS 2 calls for a group that this node leads, on all nodes.
 // When it returns, no Append call is running; the caller then commits what is in flight and
 // transfers the leadership. Call resume if the node still leads afterwards.
 func (c *Client) Pause(ctx context.Context, loc kernel.Location) (resume func()) {
@@ -178,6 +179,8 @@ type group struct {
 	direct atomic.Pointer[server]
 	// calls is held for reading during each Append call of local.
 	calls sync.RWMutex
+
+	roster roster
 
 	mu      sync.Mutex
 	local   *server         // nil unless this node leads

@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -15,18 +15,21 @@ import (
 const qos2Linger = time.Minute
 
 var (
-	errExclusive = kernel.Errorf(kernel.CodeFenced, "", "", "exclusive consumer cancelled after a leader failover: other consumers may have received messages")
-	errFailover  = kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader of the queue has changed since the delivery")
-	errLeft      = kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has ended")
+	errFailover = kernel.Errorf(kernel.CodeUnavailable, "", "", "the message was requeued because this node lost contact with the leader of the queue")
+	errLeft     = kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has ended")
 )
 
-// consumer implements Consumer across leaders. It joins at each one with the credit that is left.
+// consumer implements Consumer across leaders. It joins at each one with the credit that is left
+// and the claims in its ledger. It also does so after Stop, and after Leave until its acks are
+// committed.
 type consumer struct {
 	qos2Methods
 	group *group
 	to    kernel.Receiver
 	// session is JoinRequest.Group if the consumer is ordered, and otherwise empty.
 	session string
+	auto    bool  // ConsumerOptions.AutoSettle
+	since   int64 // see ConsumerOptions.Since
 
 	// op serializes joining and the calls that wait for delivery to pause or end. It guards req.
 	op  sync.Mutex
@@ -34,16 +37,17 @@ type consumer struct {
 
 	mu       sync.Mutex
 	at       *attachment     // nil without a leader
-	attached kernel.Notifier // at or over has changed
-	over     bool            // it does not join again
-	reason   error           // why the leader has ended it, or nil
-	received bool
+	last     *link           // where the roster counts it; nil before it has joined and once it is done
+	attached kernel.Notifier // at, its pause or stopped has changed
+	stopped  bool            // it gets no more deliveries
+	left     bool
+	reason   error        // why the leader has ended it, or nil
 	credit   int          // granted and not delivered
 	withheld int          // failovers that wait for its siblings; meanwhile the leader gets no credit
 	resume   []int64      // next offset by partition if it replays, else nil
-	acks     []kernel.Ack // a Holder's acks that wait for a leader
+	acks     []kernel.Ack // wait for a leader
 	calls    *qos2State   // nil before the first QoS 2 call
-	unacked  unacked
+	ledger   ledger
 }
 
 // attachment is a consumer's registration at one leader, and the Receiver that this leader calls.
@@ -51,15 +55,12 @@ type attachment struct {
 	consumer *consumer
 	link     *link
 	inner    Consumer
-	broken   bool // the leader has ended it, but the consumer continues; guarded by consumer.mu
-}
+	acksOnly bool        // the consumer had left, and joined only to send its acks
+	active   atomic.Bool // it is the single active consumer
 
-// unacked tells the deliveries of earlier leaders from those of the current one. It only counts
-// until a failover leaves some unacked.
-type unacked struct {
-	tracked bool                         // the consumer acks each delivery exactly once
-	count   int64                        // from all leaders
-	current map[kernel.RecordID]struct{} // nil unless some are from an earlier leader
+	// consumer.mu guards these.
+	broken     bool // the leader has ended it, but the consumer continues
+	confirming bool // the link's confirmer has it
 }
 
 // Join implements Group.
@@ -70,14 +71,14 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 		}
 		return nil, rpc.ErrNotLeader
 	}
-	m := &consumer{group: g, to: to, req: *req}
+	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle}
 	m.qos2Methods.caller = m
 	if req.ordered() {
 		m.session = req.Group
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.client.leaderWait)
 	defer cancel()
-	if err := m.attach(ctx, false); err == rpc.ErrGone {
+	if err := m.attach(ctx); err == rpc.ErrGone {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "", "", "the queue was deleted with its node")
 	} else if err != nil {
 		return nil, err
@@ -86,13 +87,13 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 }
 
 // attach joins at the current leader and waits for one until ctx ends.
-func (m *consumer) attach(ctx context.Context, again bool) error {
+func (m *consumer) attach(ctx context.Context) error {
 	for retry := (backoff{}); ; {
 		l, err := m.group.awaitLink(ctx)
 		if err != nil {
 			return err
 		}
-		if err = m.joinAt(ctx, l, again); err == nil {
+		if err = m.joinAt(ctx, l); err == nil {
 			return nil
 		}
 		// A join that was cut short by the end of a term or of ctx may fail with any error.
@@ -106,78 +107,112 @@ func (m *consumer) attach(ctx context.Context, again bool) error {
 	}
 }
 
-func (m *consumer) joinAt(ctx context.Context, l *link, again bool) error {
+func (m *consumer) joinAt(ctx context.Context, l *link) error {
 	m.op.Lock()
 	defer m.op.Unlock()
-	if m.isOver() {
+	m.mu.Lock()
+	done := m.done()
+	req := m.request(l)
+	a := &attachment{consumer: m, link: l, acksOnly: m.left}
+	m.mu.Unlock()
+	if done {
 		return nil
 	}
-	req := m.req
-	holder, holds := m.to.(kernel.Holder)
-	if again && holds {
-		req.Held = m.addQueued(holder.Holding())
-	}
-	m.mu.Lock()
-	req.Options.WasActive = req.Options.WasActive || m.received
-	if m.resume != nil {
-		replay := *req.Options.Replay
-		replay.Resume, req.Options.Replay = slices.Clone(m.resume), &replay
-	}
-	m.mu.Unlock()
-
-	a := &attachment{consumer: m, link: l}
 	inner, err := l.join(ctx, &req, a)
 	if err != nil {
 		return err
 	}
-	a.inner, m.req.Held = inner, nil
-	resume := slices.Clone(inner.ReplayStart())
+	a.inner = inner
+	if m.since == 0 {
+		m.since = time.Now().UnixNano()
+	}
+	a.start()
+	if a.acksOnly {
+		a.sendLeave()
+		go a.retire()
+	}
+	return nil
+}
 
+// request returns the request with which the consumer joins at l. The caller holds op and mu.
+func (m *consumer) request(l *link) JoinRequest {
+	req := m.req
+	if m.last == nil {
+		return req
+	}
+	req.Rejoin = NewLeader
+	if m.last.leader == l.leader {
+		req.Rejoin = SameLeader
+	}
+	req.Held = m.ledger.claims()
+	o := &req.Options
+	o.Since = m.since
+	if m.resume != nil {
+		replay := *o.Replay
+		replay.Resume = slices.Clone(m.resume)
+		o.Replay = &replay
+	}
+	if m.stopped { // it only holds records
+		o.Pull = true
+		o.Exclusive = false
+		o.SharedPrefetch = nil
+	}
+	if m.left { // the session may have a newer connection
+		o.Session = ""
+	}
+	return req
+}
+
+// start makes a the consumer's attachment, and passes on what has waited for a leader.
+func (a *attachment) start() {
+	m := a.consumer
+	resume := slices.Clone(a.inner.ReplayStart())
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.at, m.resume = a, resume
-	m.unacked.tracked = !holds && !req.Options.AutoSettle && resume == nil
-	l.add(a)
-	// The acks precede the credit, so they can settle only records that were reacquired.
+	m.at = a
+	m.resume = resume
+	a.link.add(a)
+	if m.reason == nil {
+		m.enroll(a.link)
+	}
+	// The acks precede the credit, so they can settle only records that were reclaimed.
+	m.ledger.confirming = 0
+	for _, ack := range m.ledger.unconfirmed {
+		a.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
+	}
+	m.requestConfirm()
 	m.flush()
 	m.restoreCredit()
 	m.attached.Broadcast()
 	if a.broken {
 		go a.rejoin()
 	}
-	return nil
 }
+
+// enroll moves the consumer to l in the roster, or removes it if l is nil. The caller holds mu.
+func (m *consumer) enroll(l *link) {
+	m.group.roster.move(m.last, l)
+	m.last = l
+}
+
+// done reports whether the consumer has no reason to join again, and then removes it from the
+// roster. The caller holds mu.
+func (m *consumer) done() bool {
+	done := m.reason != nil || m.stopped && m.resume != nil || m.left && len(m.acks)+len(m.ledger.unconfirmed) == 0
+	if done && m.last != nil {
+		m.enroll(nil)
+	}
+	return done
+}
+
+// claims reports whether the consumer keeps a ledger. The caller holds mu.
+func (m *consumer) claims() bool { return m.resume == nil && m.group.loc.Process == 0 }
 
 // restoreCredit gives a new leader the remaining credit, unless it is withheld. The caller holds mu.
 func (m *consumer) restoreCredit() {
-	if m.at != nil && m.withheld == 0 {
+	if m.at != nil && m.withheld == 0 && !m.stopped {
 		m.at.inner.Credit(m.credit)
 	}
-}
-
-// addQueued adds the records of the acks and binds that wait for a leader to held, because the
-// Holder no longer lists them.
-func (m *consumer) addQueued(held []kernel.RecordID) []kernel.RecordID {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, ack := range m.acks {
-		for offset := ack.First; offset <= ack.Last; offset++ {
-			held = append(held, kernel.RecordID{Partition: ack.Partition, Offset: offset})
-		}
-	}
-	if m.calls != nil {
-		for _, c := range m.calls.queued {
-			if c.kind == datagrouppb.QoS2Call_BIND {
-				held = append(held, c.record)
-			}
-		}
-	}
-	seen := make(map[kernel.RecordID]bool, len(held))
-	return slices.DeleteFunc(held, func(id kernel.RecordID) bool {
-		repeated := seen[id]
-		seen[id] = true
-		return repeated
-	})
 }
 
 // detach ends the attachment and reports whether it was the consumer's current one. No delivery
@@ -198,11 +233,7 @@ func (a *attachment) detach() bool {
 	}
 	a.link.remove(a)
 	abandon(a.inner)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if u := &m.unacked; u.count > 0 {
-		u.current = make(map[kernel.RecordID]struct{})
-	}
+	m.req.Options.WasActive = a.active.Load()
 	return true
 }
 
@@ -210,6 +241,22 @@ func (a *attachment) detach() bool {
 func (a *attachment) leave() {
 	if a.detach() && a.consumer.session != "" {
 		a.link.moved(a.consumer.session)
+	}
+}
+
+// retire ends the attachment of a consumer that has left, once its acks are confirmed.
+func (a *attachment) retire() {
+	m := a.consumer
+	m.mu.Lock()
+	done := m.left && m.done()
+	linger := m.calls.unfinished()
+	m.mu.Unlock()
+	switch {
+	case !done:
+	case linger:
+		time.AfterFunc(qos2Linger, a.leave)
+	default:
+		a.leave()
 	}
 }
 
@@ -250,13 +297,10 @@ func (a *attachment) rejoin() {
 		release := a.withhold()
 		defer release()
 	}
-	m.op.Lock()
-	fenced := m.req.Options.Exclusive && m.group.loc.Process == 0 && m.ReplayStart() == nil
-	m.op.Unlock()
-	var err error = errExclusive
-	for !fenced && !m.isOver() {
+	var err error
+	for !m.isDone() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.leaderWait)
-		err = m.attach(ctx, true)
+		err = m.attach(ctx)
 		cancel()
 		if err == nil {
 			return
@@ -265,6 +309,9 @@ func (a *attachment) rejoin() {
 			break
 		}
 	}
+	if m.isDone() {
+		return
+	}
 	m.op.Lock() // Ended must not follow Leave
 	defer m.op.Unlock()
 	m.end(err)
@@ -272,7 +319,14 @@ func (a *attachment) rejoin() {
 
 // end tells the consumer that it has ended, unless it knows.
 func (m *consumer) end(reason error) {
-	if _, first := m.finish(reason); reportsEnd(first, reason) && m.to != nil {
+	m.mu.Lock()
+	report := !m.left && reportsEnd(!m.stopped, reason)
+	if m.reason == nil {
+		m.reason = reason
+	}
+	m.stop()
+	m.mu.Unlock()
+	if report && m.to != nil {
 		m.to.Ended(reason)
 	}
 }
@@ -283,24 +337,18 @@ func reportsEnd(running bool, reason error) bool {
 	return running || kernel.CodeOf(reason) == kernel.CodeTimeout
 }
 
-// finish keeps the consumer from joining again. It returns the attachment, which may be nil, and
-// whether this was the first call.
-func (m *consumer) finish(reason error) (a *attachment, first bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	first = !m.over
-	if first {
-		m.over, m.reason = true, reason
-		m.flush()
-		m.attached.Broadcast()
-	}
-	return m.at, first
+// stop reacts to Stop, Leave or the consumer's end. The caller holds mu.
+func (m *consumer) stop() {
+	m.stopped = true
+	m.flush()
+	m.done()
+	m.attached.Broadcast()
 }
 
-func (m *consumer) isOver() bool {
+func (m *consumer) isDone() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.over
+	return m.done()
 }
 
 func (m *consumer) current() *attachment {
@@ -320,18 +368,14 @@ func (m *consumer) delivered(batch []kernel.Delivery, credit int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.credit -= credit
-	m.received = m.received || len(batch) > 0
-	if m.unacked.tracked {
-		m.unacked.count += int64(len(batch))
+	if m.claims() {
+		m.ledger.delivered(batch, m.auto)
+		m.requestConfirm()
 	}
-	if m.resume == nil && m.unacked.current == nil {
+	if m.resume == nil {
 		return
 	}
 	for _, d := range batch {
-		if m.resume == nil {
-			m.unacked.current[kernel.RecordID{Partition: d.Partition, Offset: d.Offset}] = struct{}{}
-			continue
-		}
 		for int(d.Partition) >= len(m.resume) { // a partition was added
 			m.resume = append(m.resume, 0)
 		}
@@ -345,13 +389,16 @@ func (a *attachment) Admit(records, bytes int) bool {
 	return !ok || to.Admit(records, bytes)
 }
 
-// Holding implements kernel.Holder. Leaders use JoinRequest.Held instead.
-func (a *attachment) Holding() []kernel.RecordID { return nil }
+// SetActive implements kernel.RoleReceiver.
+func (a *attachment) SetActive(active bool) { a.active.Store(active) }
 
 // Lost implements kernel.Holder.
 func (a *attachment) Lost(records []kernel.RecordID) {
 	m := a.consumer
-	if to, ok := m.to.(kernel.Holder); ok && len(records) > 0 {
+	m.mu.Lock()
+	records = m.ledger.refused(records)
+	m.mu.Unlock()
+	if to, ok := m.to.(kernel.Holder); ok && len(records) > 0 && !a.acksOnly {
 		to.Lost(records)
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -389,76 +436,62 @@ func (m *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	ack := kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last}
-	if _, holds := m.to.(kernel.Holder); holds && m.waits() {
+	switch {
+	case m.left || first > last:
+	case m.waits():
 		m.acks = append(m.acks, ack)
-		return
-	}
-	var one [1]kernel.Ack
-	for _, ack := range m.unacked.filter(one[:0], ack) {
-		if m.at != nil {
-			m.at.inner.Settle(o, partition, ack.First, ack.Last)
-		}
+	default:
+		m.send(ack)
 	}
 }
 
-// waits reports whether QoS 2 calls and a Holder's acks are kept for the next leader. The caller
-// holds mu.
-func (m *consumer) waits() bool {
-	return !m.over && (m.at == nil || m.at.broken || m.at.link.paused.Load())
+// send passes an ack to the leader, if there is one. The caller holds mu.
+func (m *consumer) send(ack kernel.Ack) {
+	m.ledger.settled(ack)
+	if m.at != nil {
+		m.at.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
+		m.requestConfirm()
+	}
 }
 
-// flush passes on the acks and QoS 2 calls that no longer wait. The caller holds mu.
-func (m *consumer) flush() {
-	if m.waits() {
-		return
-	}
+// sendQueued passes on the acks that have waited. The caller holds mu.
+func (m *consumer) sendQueued() {
 	for _, ack := range m.acks {
-		if m.at != nil {
-			m.at.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
-		}
+		m.send(ack)
 	}
 	m.acks = nil
-	m.flushQoS2()
 }
 
-// filter counts the records of ack as acked and appends the parts that the current leader has
-// delivered to dst.
-func (u *unacked) filter(dst []kernel.Ack, ack kernel.Ack) []kernel.Ack {
-	if u.tracked && ack.Outcome != kernel.Renew && ack.Last >= ack.First {
-		u.count = max(u.count-(ack.Last-ack.First+1), 0)
+// waits reports whether acks and QoS 2 calls are kept for the next leader. The caller holds mu.
+func (m *consumer) waits() bool {
+	return m.reason == nil && m.resume == nil && (m.at == nil || m.at.broken || m.at.link.paused.Load())
+}
+
+// flush passes on the acks and QoS 2 calls that no longer wait. The QoS 2 calls of a consumer that
+// has left never wait, because no later leader knows its session. The caller holds mu.
+func (m *consumer) flush() {
+	waits := m.waits()
+	if !waits {
+		m.sendQueued()
 	}
-	if u.current == nil {
-		return append(dst, ack)
+	if !waits || m.left {
+		m.flushQoS2()
 	}
-	start := len(dst)
-	for offset := ack.First; offset <= ack.Last && len(u.current) > 0; offset++ {
-		id := kernel.RecordID{Partition: ack.Partition, Offset: offset}
-		if _, ok := u.current[id]; !ok {
-			continue
-		}
-		if ack.Outcome != kernel.Renew {
-			delete(u.current, id)
-		}
-		if n := len(dst); n > start && dst[n-1].Last+1 == offset {
-			dst[n-1].Last++
-		} else {
-			dst = append(dst, kernel.Ack{Outcome: ack.Outcome, Partition: ack.Partition, First: offset, Last: offset})
-		}
-	}
-	if u.count <= int64(len(u.current)) {
-		u.current = nil
-	}
-	return dst
 }
 
 // Commit implements Consumer.
 func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
-	var valid []kernel.Ack
 	m.mu.Lock()
-	a, replays := m.at, m.resume != nil
-	for _, ack := range acks {
-		valid = m.unacked.filter(valid, ack)
+	if err := m.awaitLeader(ctx); err != nil {
+		m.mu.Unlock()
+		return err
 	}
+	a, replays := m.at, m.resume != nil
+	lost := false
+	for _, ack := range acks {
+		lost = m.ledger.settled(ack) || lost
+	}
+	m.requestConfirm()
 	m.mu.Unlock()
 	switch {
 	case a == nil && replays:
@@ -466,14 +499,36 @@ func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	case a == nil:
 		return errFailover
 	}
-	err := a.inner.Commit(ctx, valid)
+	err := a.inner.Commit(ctx, acks)
 	switch {
 	case replays:
 		return nil
-	case err == nil && !slices.Equal(valid, acks):
+	case err == nil && lost:
 		return errFailover
 	}
 	return err
+}
+
+// awaitLeader waits until acks no longer wait. The caller holds mu, which is released meanwhile.
+func (m *consumer) awaitLeader(ctx context.Context) error {
+	if !m.waits() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, m.group.client.leaderWait)
+	defer cancel()
+	for m.waits() {
+		if ctx.Err() != nil || m.left {
+			return m.group.errNoLeader()
+		}
+		changed := m.attached.Wait()
+		m.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		m.mu.Lock()
+	}
+	return nil
 }
 
 // Acquire implements Consumer. It waits for a leader.
@@ -482,7 +537,7 @@ func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 	for start := time.Now(); time.Since(start) < m.group.client.leaderWait; {
 		m.mu.Lock()
 		a := m.at
-		over := m.over
+		stopped := m.stopped
 		reason := m.reason
 		attached := m.attached.Wait()
 		m.mu.Unlock()
@@ -494,10 +549,10 @@ func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 				m.delivered(batch, 0)
 				fn(batch, ready)
 			})
-			if err == nil || over || !kernel.Unserved(err) {
+			if err == nil || stopped || !kernel.Unserved(err) {
 				return err
 			}
-		case over:
+		case stopped:
 			return errLeft
 		}
 		retry.wait(context.Background(), attached, nil)
@@ -536,7 +591,11 @@ func (m *consumer) ReplayStart() []int64 {
 func (m *consumer) Stop() {
 	m.op.Lock()
 	defer m.op.Unlock()
-	if a, _ := m.finish(nil); a != nil {
+	m.mu.Lock()
+	m.stop()
+	a := m.at
+	m.mu.Unlock()
+	if a != nil {
 		a.inner.Stop()
 	}
 }
@@ -544,29 +603,48 @@ func (m *consumer) Stop() {
 // Leave implements Consumer.
 func (m *consumer) Leave() {
 	m.op.Lock()
-	a, _ := m.finish(nil)
+	m.mu.Lock()
+	m.left = true
+	m.stop()
+	a := m.at
+	m.mu.Unlock()
 	if a != nil {
-		a.inner.Leave()
+		a.sendLeave()
 	}
 	m.op.Unlock()
-	m.mu.Lock()
-	linger := m.calls.unfinished()
-	m.mu.Unlock()
-	switch {
-	case a == nil:
-	case linger:
-		time.AfterFunc(qos2Linger, a.leave)
-	default:
-		a.leave()
+	if a != nil {
+		a.retire()
 	}
+}
+
+// sendLeave leaves the share group after all acks, which requeues the other records. The caller
+// holds consumer.op.
+func (a *attachment) sendLeave() {
+	m := a.consumer
+	m.mu.Lock()
+	m.sendQueued()
+	m.mu.Unlock()
+	a.inner.Leave()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ledger.held = recordSet{}
 }
 
 // Reacquire implements Consumer. Without a leader it takes nothing back.
 func (m *consumer) Reacquire(records []kernel.RecordID) []bool {
-	if a := m.current(); a != nil {
-		return a.inner.Reacquire(records)
+	a := m.current()
+	if a == nil {
+		return make([]bool, len(records))
 	}
-	return make([]bool, len(records))
+	held := a.inner.Reacquire(records)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i, r := range records {
+		if held[i] && m.claims() {
+			m.ledger.held.add(r)
+		}
+	}
+	return held
 }
 
 // Read implements Consumer. It does not wait for a leader.

@@ -57,7 +57,7 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 		<-previous.done
 	}
 	go c.watch(hello.Client)
-	if err := stream.Send(&datagrouppb.ConsumerEvents{}); err != nil {
+	if err := stream.Send(&datagrouppb.ConsumerEvents{Leader: s.link.leader}); err != nil {
 		return err
 	}
 	go c.receive(stream)
@@ -198,6 +198,10 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	}
 	switch {
 	case r.Call == nil:
+	case r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS:
+		go func() {
+			c.reply(r, &datagrouppb.ConsumerReply{Error: kernelpb.NewError(c.server.group.SyncAcks(c.ctx))})
+		}()
 	case m == nil:
 		c.reply(r, &datagrouppb.ConsumerReply{})
 	default:
@@ -401,8 +405,10 @@ func (m *servedConsumer) Ended(reason error) {
 	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Ended{Ended: kernelpb.NewError(reason)}})
 }
 
-// Holding implements kernel.Holder. Leaders use JoinRequest.Held instead.
-func (m *servedConsumer) Holding() []kernel.RecordID { return nil }
+// SetActive implements kernel.RoleReceiver.
+func (m *servedConsumer) SetActive(active bool) {
+	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Active{Active: active}})
+}
 
 // Lost implements kernel.Holder.
 func (m *servedConsumer) Lost(records []kernel.RecordID) { m.lost = append(m.lost, records...) }

@@ -37,10 +37,11 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	c := g.client
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer time.AfterFunc(openTimeout, cancel).Stop()
+	var hello *datagrouppb.ConsumerEvents
 	stream, err := g.streams().Consume(ctx)
 	if err == nil {
 		_ = stream.Send(&datagrouppb.ConsumerRequests{Client: c.id, Process: c.process.Load()}) // Recv gets the cause
-		_, err = stream.Recv()
+		hello, err = stream.Recv()
 	}
 	if err != nil {
 		cancel()
@@ -51,7 +52,9 @@ func (g *group) openConsumers() (*consumerStream, error) {
 		consumers: make(map[uint64]*remoteConsumer), calls: make(map[uint64]func(*datagrouppb.ConsumerReply)),
 	}
 	linked, unlink := context.WithCancel(context.Background())
-	s.link = newLink(linked, s.join)
+	s.link = newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
+		return s.call(ctx, action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS), nil)
+	})
 	go s.send(stream, c)
 	go func() {
 		err := s.receive(stream)
@@ -200,6 +203,10 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 		m.deliver(batch)
 	case *datagrouppb.ConsumerEvent_Ended:
 		m.end(e.Ended.Err())
+	case *datagrouppb.ConsumerEvent_Active:
+		if to, ok := m.to.(kernel.RoleReceiver); ok {
+			to.SetActive(e.Active)
+		}
 	case *datagrouppb.ConsumerEvent_Qos2:
 		ids := make([]uint16, len(e.Qos2.PacketIds))
 		for i, id := range e.Qos2.PacketIds {

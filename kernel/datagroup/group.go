@@ -28,6 +28,13 @@ type Group interface {
 	Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error)
 }
 
+// Leader is the Group of one term on the node that leads.
+type Leader interface {
+	Group
+	// SyncAcks waits until the acks that all consumers have made so far are committed.
+	SyncAcks(ctx context.Context) error
+}
+
 // Partition names a partition of a topic.
 type Partition struct {
 	Topic kernel.TopicID
@@ -73,13 +80,26 @@ type JoinRequest struct {
 	// Epoch is the attachment of Options.Session. Joining ends the session's consumers of
 	// earlier epochs in that share group.
 	Epoch uint64
-	// Held lists records that the consumer holds from an earlier leader. They are reacquired
-	// before any delivery; a kernel.Holder is told which ones were not.
+	// Rejoin says whether the consumer has joined before.
+	Rejoin Rejoin
+	// Held lists the records that a consumer that rejoins has received, except those whose acks
+	// are known to be committed. They are reclaimed before any delivery; a kernel.Holder is told
+	// which ones were not.
 	Held []kernel.RecordID
 	// Remote is set for a consumer on another node. The leader then ignores
 	// Options.AutoSettle except in listings: that node accepts each record when it arrives.
 	Remote bool
 }
+
+// Rejoin is the reason for a join.
+type Rejoin uint8
+
+// The reasons for a join.
+const (
+	FirstJoin  Rejoin = iota
+	NewLeader         // the consumer last joined in an earlier term
+	SameLeader        // the consumer's stream broke, and the leader abandoned it
+)
 
 // ordered reports whether the share group is private to an MQTT session. The leader merges the
 // deliveries of a session's groups in publish order.
@@ -100,8 +120,9 @@ type Consumer interface {
 	Credit(n int)
 	// Settle settles the records first..last that the consumer holds. It never blocks.
 	Settle(o kernel.Outcome, partition int32, first, last int64)
-	// Commit is Settle that waits until these and all earlier acks are durable. It fails if
-	// the leader has changed since any of the records was delivered.
+	// Commit is Settle that waits until these and all earlier acks are durable. It waits
+	// for a leader. It fails if the consumer has lost one of the records, or the leader during
+	// the call.
 	Commit(ctx context.Context, acks []kernel.Ack) error
 	// Acquire takes up to max records without credit and passes them to fn, with the number
 	// that are still ready. fn is not called if a kernel.FlowController defers the records.

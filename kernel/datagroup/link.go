@@ -16,9 +16,11 @@ type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Consumer, er
 // link is this node's way to one leader for its consumers: a local term or a consumer stream. When
 // its context ends, the consumers join again.
 type link struct {
-	ctx    context.Context
-	join   joinFunc
-	paused atomic.Bool // a leadership transfer is under way
+	ctx       context.Context
+	leader    uint64 // identifies the leader and its term
+	join      joinFunc
+	paused    atomic.Bool // a leadership transfer is under way
+	confirmer confirmer
 
 	mu       sync.Mutex
 	attached map[*attachment]struct{}
@@ -32,8 +34,10 @@ type siblings struct {
 	moved chan struct{} // closed when all have left or joined elsewhere
 }
 
-func newLink(ctx context.Context, join joinFunc) *link {
-	l := &link{ctx: ctx, join: join, attached: make(map[*attachment]struct{}), sessions: make(map[string]*siblings)}
+func newLink(ctx context.Context, leader uint64, join joinFunc, syncAcks func(context.Context) error) *link {
+	l := &link{ctx: ctx, leader: leader, join: join, attached: make(map[*attachment]struct{}), sessions: make(map[string]*siblings)}
+	l.confirmer.link = l
+	l.confirmer.syncAcks = syncAcks
 	context.AfterFunc(ctx, func() {
 		for _, a := range l.attachments() {
 			go a.rejoin()
@@ -83,13 +87,14 @@ func (l *link) moved(session string) <-chan struct{} {
 	return s.moved
 }
 
-// setPaused holds back or releases the consumers' QoS 2 calls and Holders' acks. None is being passed
-// on when it returns.
+// setPaused holds back or releases the consumers' acks and QoS 2 calls. None is being passed on
+// when it returns.
 func (l *link) setPaused(paused bool) {
 	l.paused.Store(paused)
 	for _, a := range l.attachments() {
 		a.consumer.mu.Lock()
 		a.consumer.flush()
+		a.consumer.attached.Broadcast()
 		a.consumer.mu.Unlock()
 	}
 }

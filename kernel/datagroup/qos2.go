@@ -74,7 +74,13 @@ func (m *consumer) flushQoS2() {
 	if q == nil {
 		return
 	}
+	if a != nil && a.acksOnly {
+		a = nil
+	}
 	for _, c := range q.queued {
+		if c.kind == datagrouppb.QoS2Call_BIND { // the session holds the record from here on
+			m.ledger.held.remove(c.record)
+		}
 		if c.kind <= datagrouppb.QoS2Call_ACCEPT {
 			if q.pending[c.kind] == nil {
 				q.pending[c.kind] = make(map[uint16]struct{})

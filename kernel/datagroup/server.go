@@ -3,6 +3,7 @@ package datagroup
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -17,7 +18,8 @@ const drainTimeout = 2 * time.Second
 
 // server serves a local Group to all nodes for one term.
 type server struct {
-	group  Group
+	group  Leader
+	client *Client
 	router *rpc.Router
 	link   *link // of this node's consumers; its context is the term
 
@@ -31,9 +33,9 @@ type server struct {
 	changed         kernel.Notifier            // a stream has ended or confirmed the pause
 }
 
-func newServer(ctx context.Context, router *rpc.Router, g Group) *server {
+func newServer(ctx context.Context, g *group, local Leader) *server {
 	s := &server{
-		group: g, router: router, link: newLink(ctx, g.Join),
+		group: local, client: g.client, router: g.client.cfg.Router, link: newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
 		appenders: make(map[uint64]*appendServer), consumerServers: make(map[uint64]*consumerServer),
 	}
 	s.admit, s.stopAdmit = context.WithCancel(ctx)
@@ -47,7 +49,7 @@ func (s *server) admission() context.Context {
 	return s.admit
 }
 
-// pause ends the append streams and asks the other nodes to hold back QoS 2 calls.
+// pause ends the append streams and asks the other nodes to hold back acks and QoS 2 calls.
 func (s *server) pause() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -151,7 +151,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 			KeepPeers: n.logUnit / 2, // several groups share the WAL
 		},
 		Logger: n.log, Now: n.cfg.Now, Limits: limits, Discards: n.Discards,
-		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
+		OnFailure: n.Fail, Hold: n.Alarms.PublishError, AwaitClaims: true,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {
 				include(d.low, id, low)

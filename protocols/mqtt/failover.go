@@ -147,35 +147,6 @@ func (c *conn) awaitLeader() bool {
 // errNoLeader is the result of requests while there is no leader.
 var errNoLeader = publish.ErrNoLease
 
-// Holding implements kernel.Holder. It returns the records that are queued, in flight, or
-// acknowledged but not yet settled.
-func (f *subscriber) Holding() []kernel.RecordID {
-	s := &f.conn.out
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var records []kernel.RecordID
-	for i := range s.win.slots {
-		if e := &s.win.slots[i]; e.subscriber == f && e.id != 0 && !e.persisted && (e.stage == sent || e.stage == due) {
-			records = append(records, kernel.RecordID{Partition: e.partition, Offset: e.offset})
-		}
-	}
-	for _, p := range s.win.queued[s.win.queuedHead:] {
-		if p.subscriber == f {
-			records = append(records, kernel.RecordID{Partition: p.partition, Offset: p.offset})
-		}
-	}
-	runs := append(s.settles[:len(s.settles):len(s.settles)], s.acked)
-	for _, r := range runs {
-		if r.subscriber != f {
-			continue
-		}
-		for o := r.first; o <= r.last; o++ {
-			records = append(records, kernel.RecordID{Partition: r.partition, Offset: o})
-		}
-	}
-	return records
-}
-
 // Lost implements kernel.Holder. It drops those of the records that have not been sent
 // yet.
 func (f *subscriber) Lost(records []kernel.RecordID) {

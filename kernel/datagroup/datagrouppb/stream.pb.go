@@ -34,6 +34,7 @@ const (
 	ConsumerAction_CONSUMER_ACTION_FORGET         ConsumerAction = 3 // abandon the consumer unless it has left, and free its number
 	ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH ConsumerAction = 4
 	ConsumerAction_CONSUMER_ACTION_PAUSED         ConsumerAction = 5 // no QoS 2 call follows until the leader resumes
+	ConsumerAction_CONSUMER_ACTION_SYNC_ACKS      ConsumerAction = 6 // reply when all earlier acks are committed
 )
 
 // Enum value maps for ConsumerAction.
@@ -45,6 +46,7 @@ var (
 		3: "CONSUMER_ACTION_FORGET",
 		4: "CONSUMER_ACTION_SHARE_PREFETCH",
 		5: "CONSUMER_ACTION_PAUSED",
+		6: "CONSUMER_ACTION_SYNC_ACKS",
 	}
 	ConsumerAction_value = map[string]int32{
 		"CONSUMER_ACTION_SYNC":           0,
@@ -53,6 +55,7 @@ var (
 		"CONSUMER_ACTION_FORGET":         3,
 		"CONSUMER_ACTION_SHARE_PREFETCH": 4,
 		"CONSUMER_ACTION_PAUSED":         5,
+		"CONSUMER_ACTION_SYNC_ACKS":      6,
 	}
 )
 
@@ -132,7 +135,59 @@ func (x QoS2Call_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QoS2Call_Kind.Descriptor instead.
 func (QoS2Call_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{11, 0}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12, 0}
+}
+
+type AwaitRejoinsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DataGroup     uint32                 `protobuf:"varint,1,opt,name=data_group,json=dataGroup,proto3" json:"data_group,omitempty"`
+	Leader        uint64                 `protobuf:"fixed64,2,opt,name=leader,proto3" json:"leader,omitempty"` // see ConsumerEvents
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitRejoinsRequest) Reset() {
+	*x = AwaitRejoinsRequest{}
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitRejoinsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitRejoinsRequest) ProtoMessage() {}
+
+func (x *AwaitRejoinsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitRejoinsRequest.ProtoReflect.Descriptor instead.
+func (*AwaitRejoinsRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AwaitRejoinsRequest) GetDataGroup() uint32 {
+	if x != nil {
+		return x.DataGroup
+	}
+	return 0
+}
+
+func (x *AwaitRejoinsRequest) GetLeader() uint64 {
+	if x != nil {
+		return x.Leader
+	}
+	return 0
 }
 
 type AppendBatch struct {
@@ -147,7 +202,7 @@ type AppendBatch struct {
 
 func (x *AppendBatch) Reset() {
 	*x = AppendBatch{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[0]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -159,7 +214,7 @@ func (x *AppendBatch) String() string {
 func (*AppendBatch) ProtoMessage() {}
 
 func (x *AppendBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[0]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -172,7 +227,7 @@ func (x *AppendBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendBatch.ProtoReflect.Descriptor instead.
 func (*AppendBatch) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{0}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *AppendBatch) GetAppends() []*Append {
@@ -206,7 +261,7 @@ type Append struct {
 
 func (x *Append) Reset() {
 	*x = Append{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[1]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -218,7 +273,7 @@ func (x *Append) String() string {
 func (*Append) ProtoMessage() {}
 
 func (x *Append) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[1]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -231,7 +286,7 @@ func (x *Append) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Append.ProtoReflect.Descriptor instead.
 func (*Append) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{1}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Append) GetSlot() uint32 {
@@ -294,7 +349,7 @@ type Targets struct {
 
 func (x *Targets) Reset() {
 	*x = Targets{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -306,7 +361,7 @@ func (x *Targets) String() string {
 func (*Targets) ProtoMessage() {}
 
 func (x *Targets) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[2]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -319,7 +374,7 @@ func (x *Targets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Targets.ProtoReflect.Descriptor instead.
 func (*Targets) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{2}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Targets) GetTopics() [][]byte {
@@ -357,7 +412,7 @@ type IdempotencyKey struct {
 
 func (x *IdempotencyKey) Reset() {
 	*x = IdempotencyKey{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -369,7 +424,7 @@ func (x *IdempotencyKey) String() string {
 func (*IdempotencyKey) ProtoMessage() {}
 
 func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[3]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -382,7 +437,7 @@ func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyKey.ProtoReflect.Descriptor instead.
 func (*IdempotencyKey) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{3}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *IdempotencyKey) GetSession() []byte {
@@ -437,7 +492,7 @@ type AppendPut struct {
 
 func (x *AppendPut) Reset() {
 	*x = AppendPut{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +504,7 @@ func (x *AppendPut) String() string {
 func (*AppendPut) ProtoMessage() {}
 
 func (x *AppendPut) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +517,7 @@ func (x *AppendPut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendPut.ProtoReflect.Descriptor instead.
 func (*AppendPut) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{4}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AppendPut) GetKey() []byte {
@@ -488,7 +543,7 @@ type AppendOutcomes struct {
 
 func (x *AppendOutcomes) Reset() {
 	*x = AppendOutcomes{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -500,7 +555,7 @@ func (x *AppendOutcomes) String() string {
 func (*AppendOutcomes) ProtoMessage() {}
 
 func (x *AppendOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -513,7 +568,7 @@ func (x *AppendOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendOutcomes.ProtoReflect.Descriptor instead.
 func (*AppendOutcomes) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{5}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AppendOutcomes) GetRuns() []*AppendRun {
@@ -536,7 +591,7 @@ type AppendRun struct {
 
 func (x *AppendRun) Reset() {
 	*x = AppendRun{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -548,7 +603,7 @@ func (x *AppendRun) String() string {
 func (*AppendRun) ProtoMessage() {}
 
 func (x *AppendRun) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[6]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -561,7 +616,7 @@ func (x *AppendRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendRun.ProtoReflect.Descriptor instead.
 func (*AppendRun) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{6}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AppendRun) GetFirst() uint64 {
@@ -604,7 +659,7 @@ type ConsumerRequests struct {
 
 func (x *ConsumerRequests) Reset() {
 	*x = ConsumerRequests{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +671,7 @@ func (x *ConsumerRequests) String() string {
 func (*ConsumerRequests) ProtoMessage() {}
 
 func (x *ConsumerRequests) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[7]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +684,7 @@ func (x *ConsumerRequests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerRequests.ProtoReflect.Descriptor instead.
 func (*ConsumerRequests) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{7}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ConsumerRequests) GetClient() uint64 {
@@ -656,7 +711,7 @@ func (x *ConsumerRequests) GetRequests() []*ConsumerRequest {
 // ConsumerRequest applies its acks, QoS 2 calls and credit, and then starts its call.
 type ConsumerRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync and paused
+	Consumer uint64                 `protobuf:"varint,1,opt,name=consumer,proto3" json:"consumer,omitempty"` // chosen by the client; 0 for sync, sync_acks and paused
 	Acks     []*ConsumerAck         `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
 	Qos2     []*QoS2Call            `protobuf:"bytes,3,rep,name=qos2,proto3" json:"qos2,omitempty"`
 	Credit   int64                  `protobuf:"zigzag64,4,opt,name=credit,proto3" json:"credit,omitempty"`
@@ -678,7 +733,7 @@ type ConsumerRequest struct {
 
 func (x *ConsumerRequest) Reset() {
 	*x = ConsumerRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -690,7 +745,7 @@ func (x *ConsumerRequest) String() string {
 func (*ConsumerRequest) ProtoMessage() {}
 
 func (x *ConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -703,7 +758,7 @@ func (x *ConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{8}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ConsumerRequest) GetConsumer() uint64 {
@@ -877,7 +932,7 @@ type ConsumerAck struct {
 
 func (x *ConsumerAck) Reset() {
 	*x = ConsumerAck{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -889,7 +944,7 @@ func (x *ConsumerAck) String() string {
 func (*ConsumerAck) ProtoMessage() {}
 
 func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -902,7 +957,7 @@ func (x *ConsumerAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAck.ProtoReflect.Descriptor instead.
 func (*ConsumerAck) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{9}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConsumerAck) GetOutcome() uint32 {
@@ -942,7 +997,7 @@ type ConsumerAcks struct {
 
 func (x *ConsumerAcks) Reset() {
 	*x = ConsumerAcks{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -954,7 +1009,7 @@ func (x *ConsumerAcks) String() string {
 func (*ConsumerAcks) ProtoMessage() {}
 
 func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[10]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -967,7 +1022,7 @@ func (x *ConsumerAcks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAcks.ProtoReflect.Descriptor instead.
 func (*ConsumerAcks) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{10}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConsumerAcks) GetAcks() []*ConsumerAck {
@@ -990,7 +1045,7 @@ type QoS2Call struct {
 
 func (x *QoS2Call) Reset() {
 	*x = QoS2Call{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1057,7 @@ func (x *QoS2Call) String() string {
 func (*QoS2Call) ProtoMessage() {}
 
 func (x *QoS2Call) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[11]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1070,7 @@ func (x *QoS2Call) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QoS2Call.ProtoReflect.Descriptor instead.
 func (*QoS2Call) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{11}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QoS2Call) GetKind() QoS2Call_Kind {
@@ -1063,7 +1118,7 @@ type RecordIDs struct {
 
 func (x *RecordIDs) Reset() {
 	*x = RecordIDs{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1130,7 @@ func (x *RecordIDs) String() string {
 func (*RecordIDs) ProtoMessage() {}
 
 func (x *RecordIDs) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[12]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1143,7 @@ func (x *RecordIDs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordIDs.ProtoReflect.Descriptor instead.
 func (*RecordIDs) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{12}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RecordIDs) GetPartitions() []int32 {
@@ -1125,13 +1180,15 @@ type ConsumerJoin struct {
 	Channel        int64                  `protobuf:"varint,17,opt,name=channel,proto3" json:"channel,omitempty"`
 	Prefetch       int64                  `protobuf:"varint,18,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	Replay         *ConsumerReplay        `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
+	Rejoin         uint32                 `protobuf:"varint,19,opt,name=rejoin,proto3" json:"rejoin,omitempty"`
+	Since          int64                  `protobuf:"varint,20,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ConsumerJoin) Reset() {
 	*x = ConsumerJoin{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1200,7 @@ func (x *ConsumerJoin) String() string {
 func (*ConsumerJoin) ProtoMessage() {}
 
 func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[13]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1213,7 @@ func (x *ConsumerJoin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerJoin.ProtoReflect.Descriptor instead.
 func (*ConsumerJoin) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{13}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ConsumerJoin) GetTopic() []byte {
@@ -1285,6 +1342,20 @@ func (x *ConsumerJoin) GetReplay() *ConsumerReplay {
 	return nil
 }
 
+func (x *ConsumerJoin) GetRejoin() uint32 {
+	if x != nil {
+		return x.Rejoin
+	}
+	return 0
+}
+
+func (x *ConsumerJoin) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 type ConsumerReplay struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          *kernelpb.Position     `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
@@ -1297,7 +1368,7 @@ type ConsumerReplay struct {
 
 func (x *ConsumerReplay) Reset() {
 	*x = ConsumerReplay{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1380,7 @@ func (x *ConsumerReplay) String() string {
 func (*ConsumerReplay) ProtoMessage() {}
 
 func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1393,7 @@ func (x *ConsumerReplay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerReplay.ProtoReflect.Descriptor instead.
 func (*ConsumerReplay) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{14}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ConsumerReplay) GetFrom() *kernelpb.Position {
@@ -1356,13 +1427,14 @@ func (x *ConsumerReplay) GetUnfiltered() bool {
 type ConsumerEvents struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Events        []*ConsumerEvent       `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	Leader        uint64                 `protobuf:"fixed64,2,opt,name=leader,proto3" json:"leader,omitempty"` // in the first message: a random number that identifies the leader and its term
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerEvents) Reset() {
 	*x = ConsumerEvents{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1446,7 @@ func (x *ConsumerEvents) String() string {
 func (*ConsumerEvents) ProtoMessage() {}
 
 func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1459,7 @@ func (x *ConsumerEvents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEvents.ProtoReflect.Descriptor instead.
 func (*ConsumerEvents) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{15}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConsumerEvents) GetEvents() []*ConsumerEvent {
@@ -1395,6 +1467,13 @@ func (x *ConsumerEvents) GetEvents() []*ConsumerEvent {
 		return x.Events
 	}
 	return nil
+}
+
+func (x *ConsumerEvents) GetLeader() uint64 {
+	if x != nil {
+		return x.Leader
+	}
+	return 0
 }
 
 type ConsumerEvent struct {
@@ -1409,6 +1488,7 @@ type ConsumerEvent struct {
 	//	*ConsumerEvent_PrefetchWanted
 	//	*ConsumerEvent_PrefetchUnused
 	//	*ConsumerEvent_Paused
+	//	*ConsumerEvent_Active
 	Event         isConsumerEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1416,7 +1496,7 @@ type ConsumerEvent struct {
 
 func (x *ConsumerEvent) Reset() {
 	*x = ConsumerEvent{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1508,7 @@ func (x *ConsumerEvent) String() string {
 func (*ConsumerEvent) ProtoMessage() {}
 
 func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1521,7 @@ func (x *ConsumerEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEvent.ProtoReflect.Descriptor instead.
 func (*ConsumerEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{16}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsumerEvent) GetConsumer() uint64 {
@@ -1521,6 +1601,15 @@ func (x *ConsumerEvent) GetPaused() bool {
 	return false
 }
 
+func (x *ConsumerEvent) GetActive() bool {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumerEvent_Active); ok {
+			return x.Active
+		}
+	}
+	return false
+}
+
 type isConsumerEvent_Event interface {
 	isConsumerEvent_Event()
 }
@@ -1553,6 +1642,10 @@ type ConsumerEvent_Paused struct {
 	Paused bool `protobuf:"varint,8,opt,name=paused,proto3,oneof"` // a leadership transfer begins, or has failed
 }
 
+type ConsumerEvent_Active struct {
+	Active bool `protobuf:"varint,9,opt,name=active,proto3,oneof"` // the consumer has become the single active consumer, or was preempted
+}
+
 func (*ConsumerEvent_Reply) isConsumerEvent_Event() {}
 
 func (*ConsumerEvent_Deliveries) isConsumerEvent_Event() {}
@@ -1566,6 +1659,8 @@ func (*ConsumerEvent_PrefetchWanted) isConsumerEvent_Event() {}
 func (*ConsumerEvent_PrefetchUnused) isConsumerEvent_Event() {}
 
 func (*ConsumerEvent_Paused) isConsumerEvent_Event() {}
+
+func (*ConsumerEvent_Active) isConsumerEvent_Event() {}
 
 type ConsumerReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1582,7 +1677,7 @@ type ConsumerReply struct {
 
 func (x *ConsumerReply) Reset() {
 	*x = ConsumerReply{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1689,7 @@ func (x *ConsumerReply) String() string {
 func (*ConsumerReply) ProtoMessage() {}
 
 func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1702,7 @@ func (x *ConsumerReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerReply.ProtoReflect.Descriptor instead.
 func (*ConsumerReply) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{17}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ConsumerReply) GetCallId() uint64 {
@@ -1673,7 +1768,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +1780,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +1793,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{18}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Deliveries) GetRecords() []byte {
@@ -1747,7 +1842,7 @@ type QoS2Outcome struct {
 
 func (x *QoS2Outcome) Reset() {
 	*x = QoS2Outcome{}
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1854,7 @@ func (x *QoS2Outcome) String() string {
 func (*QoS2Outcome) ProtoMessage() {}
 
 func (x *QoS2Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1867,7 @@ func (x *QoS2Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QoS2Outcome.ProtoReflect.Descriptor instead.
 func (*QoS2Outcome) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *QoS2Outcome) GetKind() QoS2Call_Kind {
@@ -1800,7 +1895,11 @@ var File_kernel_datagroup_datagrouppb_stream_proto protoreflect.FileDescriptor
 
 const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
-	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"Z\n" +
+	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"L\n" +
+	"\x13AwaitRejoinsRequest\x12\x1d\n" +
+	"\n" +
+	"data_group\x18\x01 \x01(\rR\tdataGroup\x12\x16\n" +
+	"\x06leader\x18\x02 \x01(\x06R\x06leader\"Z\n" +
 	"\vAppendBatch\x123\n" +
 	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\x06R\x06client\"\xfb\x01\n" +
@@ -1878,7 +1977,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xac\x04\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xda\x04\n" +
 	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
@@ -1902,16 +2001,19 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x03tag\x18\x10 \x01(\fR\x03tag\x12\x18\n" +
 	"\achannel\x18\x11 \x01(\x03R\achannel\x12\x1a\n" +
 	"\bprefetch\x18\x12 \x01(\x03R\bprefetch\x129\n" +
-	"\x06replay\x18\x0e \x01(\v2!.trivium.datagroup.ConsumerReplayR\x06replay\"\x8e\x01\n" +
+	"\x06replay\x18\x0e \x01(\v2!.trivium.datagroup.ConsumerReplayR\x06replay\x12\x16\n" +
+	"\x06rejoin\x18\x13 \x01(\rR\x06rejoin\x12\x14\n" +
+	"\x05since\x18\x14 \x01(\x03R\x05since\"\x8e\x01\n" +
 	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
 	"\x06resume\x18\x02 \x03(\x03R\x06resume\x12\x16\n" +
 	"\x06filter\x18\x03 \x03(\fR\x06filter\x12\x1e\n" +
 	"\n" +
 	"unfiltered\x18\x04 \x01(\bR\n" +
-	"unfiltered\"J\n" +
+	"unfiltered\"b\n" +
 	"\x0eConsumerEvents\x128\n" +
-	"\x06events\x18\x01 \x03(\v2 .trivium.datagroup.ConsumerEventR\x06events\"\x84\x03\n" +
+	"\x06events\x18\x01 \x03(\v2 .trivium.datagroup.ConsumerEventR\x06events\x12\x16\n" +
+	"\x06leader\x18\x02 \x01(\x06R\x06leader\"\x9e\x03\n" +
 	"\rConsumerEvent\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x128\n" +
 	"\x05reply\x18\x02 \x01(\v2 .trivium.datagroup.ConsumerReplyH\x00R\x05reply\x12?\n" +
@@ -1922,7 +2024,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x04qos2\x18\x05 \x01(\v2\x1e.trivium.datagroup.QoS2OutcomeH\x00R\x04qos2\x12)\n" +
 	"\x0fprefetch_wanted\x18\x06 \x01(\rH\x00R\x0eprefetchWanted\x12)\n" +
 	"\x0fprefetch_unused\x18\a \x01(\rH\x00R\x0eprefetchUnused\x12\x18\n" +
-	"\x06paused\x18\b \x01(\bH\x00R\x06pausedB\a\n" +
+	"\x06paused\x18\b \x01(\bH\x00R\x06paused\x12\x18\n" +
+	"\x06active\x18\t \x01(\bH\x00R\x06activeB\a\n" +
 	"\x05event\"\x93\x02\n" +
 	"\rConsumerReply\x12\x17\n" +
 	"\acall_id\x18\x01 \x01(\x04R\x06callId\x12+\n" +
@@ -1947,17 +2050,19 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\x0e2 .trivium.datagroup.QoS2Call.KindR\x04kind\x12\x1d\n" +
 	"\n" +
 	"packet_ids\x18\x02 \x03(\rR\tpacketIds\x12+\n" +
-	"\x05error\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\x05error*\xbb\x01\n" +
+	"\x05error\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\x05error*\xda\x01\n" +
 	"\x0eConsumerAction\x12\x18\n" +
 	"\x14CONSUMER_ACTION_SYNC\x10\x00\x12\x18\n" +
 	"\x14CONSUMER_ACTION_STOP\x10\x01\x12\x19\n" +
 	"\x15CONSUMER_ACTION_LEAVE\x10\x02\x12\x1a\n" +
 	"\x16CONSUMER_ACTION_FORGET\x10\x03\x12\"\n" +
 	"\x1eCONSUMER_ACTION_SHARE_PREFETCH\x10\x04\x12\x1a\n" +
-	"\x16CONSUMER_ACTION_PAUSED\x10\x052\xb1\x01\n" +
+	"\x16CONSUMER_ACTION_PAUSED\x10\x05\x12\x1d\n" +
+	"\x19CONSUMER_ACTION_SYNC_ACKS\x10\x062\x80\x02\n" +
 	"\aStreams\x12O\n" +
 	"\x06Append\x12\x1e.trivium.datagroup.AppendBatch\x1a!.trivium.datagroup.AppendOutcomes(\x010\x01\x12U\n" +
-	"\aConsume\x12#.trivium.datagroup.ConsumerRequests\x1a!.trivium.datagroup.ConsumerEvents(\x010\x01B<Z:github.com/trivium-mq/trivium/kernel/datagroup/datagrouppbb\x06proto3"
+	"\aConsume\x12#.trivium.datagroup.ConsumerRequests\x1a!.trivium.datagroup.ConsumerEvents(\x010\x01\x12M\n" +
+	"\fAwaitRejoins\x12&.trivium.datagroup.AwaitRejoinsRequest\x1a\x15.trivium.kernel.EmptyB<Z:github.com/trivium-mq/trivium/kernel/datagroup/datagrouppbb\x06proto3"
 
 var (
 	file_kernel_datagroup_datagrouppb_stream_proto_rawDescOnce sync.Once
@@ -1972,71 +2077,74 @@ func file_kernel_datagroup_datagrouppb_stream_proto_rawDescGZIP() []byte {
 }
 
 var file_kernel_datagroup_datagrouppb_stream_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_kernel_datagroup_datagrouppb_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_kernel_datagroup_datagrouppb_stream_proto_goTypes = []any{
-	(ConsumerAction)(0),       // 0: trivium.datagroup.ConsumerAction
-	(QoS2Call_Kind)(0),        // 1: trivium.datagroup.QoS2Call.Kind
-	(*AppendBatch)(nil),       // 2: trivium.datagroup.AppendBatch
-	(*Append)(nil),            // 3: trivium.datagroup.Append
-	(*Targets)(nil),           // 4: trivium.datagroup.Targets
-	(*IdempotencyKey)(nil),    // 5: trivium.datagroup.IdempotencyKey
-	(*AppendPut)(nil),         // 6: trivium.datagroup.AppendPut
-	(*AppendOutcomes)(nil),    // 7: trivium.datagroup.AppendOutcomes
-	(*AppendRun)(nil),         // 8: trivium.datagroup.AppendRun
-	(*ConsumerRequests)(nil),  // 9: trivium.datagroup.ConsumerRequests
-	(*ConsumerRequest)(nil),   // 10: trivium.datagroup.ConsumerRequest
-	(*ConsumerAck)(nil),       // 11: trivium.datagroup.ConsumerAck
-	(*ConsumerAcks)(nil),      // 12: trivium.datagroup.ConsumerAcks
-	(*QoS2Call)(nil),          // 13: trivium.datagroup.QoS2Call
-	(*RecordIDs)(nil),         // 14: trivium.datagroup.RecordIDs
-	(*ConsumerJoin)(nil),      // 15: trivium.datagroup.ConsumerJoin
-	(*ConsumerReplay)(nil),    // 16: trivium.datagroup.ConsumerReplay
-	(*ConsumerEvents)(nil),    // 17: trivium.datagroup.ConsumerEvents
-	(*ConsumerEvent)(nil),     // 18: trivium.datagroup.ConsumerEvent
-	(*ConsumerReply)(nil),     // 19: trivium.datagroup.ConsumerReply
-	(*Deliveries)(nil),        // 20: trivium.datagroup.Deliveries
-	(*QoS2Outcome)(nil),       // 21: trivium.datagroup.QoS2Outcome
-	(*kernelpb.Error)(nil),    // 22: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),    // 23: trivium.kernel.Empty
-	(*kernelpb.Position)(nil), // 24: trivium.kernel.Position
+	(ConsumerAction)(0),         // 0: trivium.datagroup.ConsumerAction
+	(QoS2Call_Kind)(0),          // 1: trivium.datagroup.QoS2Call.Kind
+	(*AwaitRejoinsRequest)(nil), // 2: trivium.datagroup.AwaitRejoinsRequest
+	(*AppendBatch)(nil),         // 3: trivium.datagroup.AppendBatch
+	(*Append)(nil),              // 4: trivium.datagroup.Append
+	(*Targets)(nil),             // 5: trivium.datagroup.Targets
+	(*IdempotencyKey)(nil),      // 6: trivium.datagroup.IdempotencyKey
+	(*AppendPut)(nil),           // 7: trivium.datagroup.AppendPut
+	(*AppendOutcomes)(nil),      // 8: trivium.datagroup.AppendOutcomes
+	(*AppendRun)(nil),           // 9: trivium.datagroup.AppendRun
+	(*ConsumerRequests)(nil),    // 10: trivium.datagroup.ConsumerRequests
+	(*ConsumerRequest)(nil),     // 11: trivium.datagroup.ConsumerRequest
+	(*ConsumerAck)(nil),         // 12: trivium.datagroup.ConsumerAck
+	(*ConsumerAcks)(nil),        // 13: trivium.datagroup.ConsumerAcks
+	(*QoS2Call)(nil),            // 14: trivium.datagroup.QoS2Call
+	(*RecordIDs)(nil),           // 15: trivium.datagroup.RecordIDs
+	(*ConsumerJoin)(nil),        // 16: trivium.datagroup.ConsumerJoin
+	(*ConsumerReplay)(nil),      // 17: trivium.datagroup.ConsumerReplay
+	(*ConsumerEvents)(nil),      // 18: trivium.datagroup.ConsumerEvents
+	(*ConsumerEvent)(nil),       // 19: trivium.datagroup.ConsumerEvent
+	(*ConsumerReply)(nil),       // 20: trivium.datagroup.ConsumerReply
+	(*Deliveries)(nil),          // 21: trivium.datagroup.Deliveries
+	(*QoS2Outcome)(nil),         // 22: trivium.datagroup.QoS2Outcome
+	(*kernelpb.Error)(nil),      // 23: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),      // 24: trivium.kernel.Empty
+	(*kernelpb.Position)(nil),   // 25: trivium.kernel.Position
 }
 var file_kernel_datagroup_datagrouppb_stream_proto_depIdxs = []int32{
-	3,  // 0: trivium.datagroup.AppendBatch.appends:type_name -> trivium.datagroup.Append
-	4,  // 1: trivium.datagroup.Append.targets:type_name -> trivium.datagroup.Targets
-	5,  // 2: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
-	6,  // 3: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
-	8,  // 4: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
-	22, // 5: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
-	10, // 6: trivium.datagroup.ConsumerRequests.requests:type_name -> trivium.datagroup.ConsumerRequest
-	11, // 7: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
-	13, // 8: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
-	15, // 9: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
-	12, // 10: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
-	14, // 11: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
-	14, // 12: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
+	4,  // 0: trivium.datagroup.AppendBatch.appends:type_name -> trivium.datagroup.Append
+	5,  // 1: trivium.datagroup.Append.targets:type_name -> trivium.datagroup.Targets
+	6,  // 2: trivium.datagroup.Append.key:type_name -> trivium.datagroup.IdempotencyKey
+	7,  // 3: trivium.datagroup.Append.puts:type_name -> trivium.datagroup.AppendPut
+	9,  // 4: trivium.datagroup.AppendOutcomes.runs:type_name -> trivium.datagroup.AppendRun
+	23, // 5: trivium.datagroup.AppendRun.error:type_name -> trivium.kernel.Error
+	11, // 6: trivium.datagroup.ConsumerRequests.requests:type_name -> trivium.datagroup.ConsumerRequest
+	12, // 7: trivium.datagroup.ConsumerRequest.acks:type_name -> trivium.datagroup.ConsumerAck
+	14, // 8: trivium.datagroup.ConsumerRequest.qos2:type_name -> trivium.datagroup.QoS2Call
+	16, // 9: trivium.datagroup.ConsumerRequest.join:type_name -> trivium.datagroup.ConsumerJoin
+	13, // 10: trivium.datagroup.ConsumerRequest.commit:type_name -> trivium.datagroup.ConsumerAcks
+	15, // 11: trivium.datagroup.ConsumerRequest.reacquire:type_name -> trivium.datagroup.RecordIDs
+	15, // 12: trivium.datagroup.ConsumerRequest.read:type_name -> trivium.datagroup.RecordIDs
 	0,  // 13: trivium.datagroup.ConsumerRequest.action:type_name -> trivium.datagroup.ConsumerAction
-	23, // 14: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
-	11, // 15: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
+	24, // 14: trivium.datagroup.ConsumerRequest.recall:type_name -> trivium.kernel.Empty
+	12, // 15: trivium.datagroup.ConsumerAcks.acks:type_name -> trivium.datagroup.ConsumerAck
 	1,  // 16: trivium.datagroup.QoS2Call.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	14, // 17: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
-	16, // 18: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
-	24, // 19: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
-	18, // 20: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
-	19, // 21: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
-	20, // 22: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
-	22, // 23: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
-	21, // 24: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
-	22, // 25: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
-	20, // 26: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
-	14, // 27: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
+	15, // 17: trivium.datagroup.ConsumerJoin.held:type_name -> trivium.datagroup.RecordIDs
+	17, // 18: trivium.datagroup.ConsumerJoin.replay:type_name -> trivium.datagroup.ConsumerReplay
+	25, // 19: trivium.datagroup.ConsumerReplay.from:type_name -> trivium.kernel.Position
+	19, // 20: trivium.datagroup.ConsumerEvents.events:type_name -> trivium.datagroup.ConsumerEvent
+	20, // 21: trivium.datagroup.ConsumerEvent.reply:type_name -> trivium.datagroup.ConsumerReply
+	21, // 22: trivium.datagroup.ConsumerEvent.deliveries:type_name -> trivium.datagroup.Deliveries
+	23, // 23: trivium.datagroup.ConsumerEvent.ended:type_name -> trivium.kernel.Error
+	22, // 24: trivium.datagroup.ConsumerEvent.qos2:type_name -> trivium.datagroup.QoS2Outcome
+	23, // 25: trivium.datagroup.ConsumerReply.error:type_name -> trivium.kernel.Error
+	21, // 26: trivium.datagroup.ConsumerReply.deliveries:type_name -> trivium.datagroup.Deliveries
+	15, // 27: trivium.datagroup.ConsumerReply.lost:type_name -> trivium.datagroup.RecordIDs
 	1,  // 28: trivium.datagroup.QoS2Outcome.kind:type_name -> trivium.datagroup.QoS2Call.Kind
-	22, // 29: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
-	2,  // 30: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
-	9,  // 31: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
-	7,  // 32: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
-	17, // 33: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
-	32, // [32:34] is the sub-list for method output_type
-	30, // [30:32] is the sub-list for method input_type
+	23, // 29: trivium.datagroup.QoS2Outcome.error:type_name -> trivium.kernel.Error
+	3,  // 30: trivium.datagroup.Streams.Append:input_type -> trivium.datagroup.AppendBatch
+	10, // 31: trivium.datagroup.Streams.Consume:input_type -> trivium.datagroup.ConsumerRequests
+	2,  // 32: trivium.datagroup.Streams.AwaitRejoins:input_type -> trivium.datagroup.AwaitRejoinsRequest
+	8,  // 33: trivium.datagroup.Streams.Append:output_type -> trivium.datagroup.AppendOutcomes
+	18, // 34: trivium.datagroup.Streams.Consume:output_type -> trivium.datagroup.ConsumerEvents
+	24, // 35: trivium.datagroup.Streams.AwaitRejoins:output_type -> trivium.kernel.Empty
+	33, // [33:36] is the sub-list for method output_type
+	30, // [30:33] is the sub-list for method input_type
 	30, // [30:30] is the sub-list for extension type_name
 	30, // [30:30] is the sub-list for extension extendee
 	0,  // [0:30] is the sub-list for field type_name
@@ -2047,8 +2155,8 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 	if File_kernel_datagroup_datagrouppb_stream_proto != nil {
 		return
 	}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[4].OneofWrappers = []any{}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[8].OneofWrappers = []any{
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[5].OneofWrappers = []any{}
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[9].OneofWrappers = []any{
 		(*ConsumerRequest_Join)(nil),
 		(*ConsumerRequest_Acquire)(nil),
 		(*ConsumerRequest_Commit)(nil),
@@ -2057,7 +2165,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 		(*ConsumerRequest_Action)(nil),
 		(*ConsumerRequest_Recall)(nil),
 	}
-	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[16].OneofWrappers = []any{
+	file_kernel_datagroup_datagrouppb_stream_proto_msgTypes[17].OneofWrappers = []any{
 		(*ConsumerEvent_Reply)(nil),
 		(*ConsumerEvent_Deliveries)(nil),
 		(*ConsumerEvent_Ended)(nil),
@@ -2065,6 +2173,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 		(*ConsumerEvent_PrefetchWanted)(nil),
 		(*ConsumerEvent_PrefetchUnused)(nil),
 		(*ConsumerEvent_Paused)(nil),
+		(*ConsumerEvent_Active)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2072,7 +2181,7 @@ func file_kernel_datagroup_datagrouppb_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_datagrouppb_stream_proto_rawDesc), len(file_kernel_datagroup_datagrouppb_stream_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -11,6 +11,7 @@ package datagrouppb
 
 import (
 	context "context"
+	kernelpb "github.com/trivium-mq/trivium/kernel/kernelpb"
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -22,8 +23,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Streams_Append_FullMethodName  = "/trivium.datagroup.Streams/Append"
-	Streams_Consume_FullMethodName = "/trivium.datagroup.Streams/Consume"
+	Streams_Append_FullMethodName       = "/trivium.datagroup.Streams/Append"
+	Streams_Consume_FullMethodName      = "/trivium.datagroup.Streams/Consume"
+	Streams_AwaitRejoins_FullMethodName = "/trivium.datagroup.Streams/AwaitRejoins"
 )
 
 // StreamsClient is the client API for Streams service.
@@ -38,6 +40,9 @@ type StreamsClient interface {
 	Append(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendBatch, AppendOutcomes], error)
 	// Consume carries all of a node's consumers. They leave their share groups when it ends.
 	Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumerRequests, ConsumerEvents], error)
+	// AwaitRejoins returns once all of a node's consumers of a data group have joined its new leader.
+	// That leader calls it at the node's process.
+	AwaitRejoins(ctx context.Context, in *AwaitRejoinsRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 }
 
 type streamsClient struct {
@@ -74,6 +79,16 @@ func (c *streamsClient) Consume(ctx context.Context, opts ...grpc.CallOption) (g
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Streams_ConsumeClient = grpc.BidiStreamingClient[ConsumerRequests, ConsumerEvents]
 
+func (c *streamsClient) AwaitRejoins(ctx context.Context, in *AwaitRejoinsRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(kernelpb.Empty)
+	err := c.cc.Invoke(ctx, Streams_AwaitRejoins_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StreamsServer is the server API for Streams service.
 // All implementations should embed UnimplementedStreamsServer
 // for forward compatibility.
@@ -86,6 +101,9 @@ type StreamsServer interface {
 	Append(grpc.BidiStreamingServer[AppendBatch, AppendOutcomes]) error
 	// Consume carries all of a node's consumers. They leave their share groups when it ends.
 	Consume(grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]) error
+	// AwaitRejoins returns once all of a node's consumers of a data group have joined its new leader.
+	// That leader calls it at the node's process.
+	AwaitRejoins(context.Context, *AwaitRejoinsRequest) (*kernelpb.Empty, error)
 }
 
 // UnimplementedStreamsServer should be embedded to have
@@ -100,6 +118,9 @@ func (UnimplementedStreamsServer) Append(grpc.BidiStreamingServer[AppendBatch, A
 }
 func (UnimplementedStreamsServer) Consume(grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]) error {
 	return status.Error(codes.Unimplemented, "method Consume not implemented")
+}
+func (UnimplementedStreamsServer) AwaitRejoins(context.Context, *AwaitRejoinsRequest) (*kernelpb.Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method AwaitRejoins not implemented")
 }
 func (UnimplementedStreamsServer) testEmbeddedByValue() {}
 
@@ -135,13 +156,36 @@ func _Streams_Consume_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Streams_ConsumeServer = grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]
 
+func _Streams_AwaitRejoins_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AwaitRejoinsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StreamsServer).AwaitRejoins(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Streams_AwaitRejoins_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StreamsServer).AwaitRejoins(ctx, req.(*AwaitRejoinsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Streams_ServiceDesc is the grpc.ServiceDesc for Streams service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var Streams_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "trivium.datagroup.Streams",
 	HandlerType: (*StreamsServer)(nil),
-	Methods:     []grpc.MethodDesc{},
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "AwaitRejoins",
+			Handler:    _Streams_AwaitRejoins_Handler,
+		},
+	},
 	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "Append",

@@ -32,6 +32,9 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 		err = noQueue(g.addr)
 	}
 	if err == nil {
+		err = l.admit(ctx, g, req)
+	}
+	if err == nil {
 		err = l.lockOpen(ctx, g)
 	}
 	if err != nil {
@@ -54,11 +57,15 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 		old.End(errFenced)
 		old.Leave()
 	}
-	if err := l.markConsumed(m); err != nil {
+	err = l.markConsumed(m)
+	if err == nil {
+		err = l.markExclusive(m)
+	}
+	if err != nil {
 		m.Abandon()
 		return nil, err
 	}
-	m.reacquire(req.Held, to)
+	m.reclaim(req.Held, to)
 	return m, nil
 }
 
@@ -121,6 +128,7 @@ func (g *shareGroup) add(m *consumer) {
 	if m.counted {
 		g.active++
 		g.consumed = true
+		g.newest = nameOf(&m.req)
 	}
 }
 
@@ -141,22 +149,6 @@ func (l *Leader) markConsumed(m *consumer) error {
 		return nil
 	}
 	return l.mark(m.g, markConsumed, l.store.Mark)
-}
-
-// reacquire takes back the records that the consumer held at an earlier leader.
-func (m *consumer) reacquire(held []kernel.RecordID, to kernel.Receiver) {
-	if len(held) == 0 {
-		return
-	}
-	var lost []kernel.RecordID
-	for i, ok := range m.Reacquire(held) {
-		if !ok {
-			lost = append(lost, held[i])
-		}
-	}
-	if holder, ok := to.(kernel.Holder); ok && len(lost) > 0 {
-		holder.Lost(lost)
-	}
 }
 
 // Commit implements datagroup.Consumer.

@@ -50,7 +50,8 @@ type Host struct {
 
 	deletionLog zerolog.Logger // rate-limited
 
-	hasPeers, hasLease func(*store.Replica) bool // tests replace them
+	hasPeers, hasLease func(*store.Replica) bool                                // tests replace them
+	awaitRejoins       func(context.Context, kernel.Location, kernel.ProcessID) // and this; see datagroup.Client.AwaitRejoins
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
 	revision atomic.Uint64
@@ -114,6 +115,13 @@ func (h *Host) OnIdle(fn func(ctx context.Context, addr kernel.ShareGroupAddress
 // Start connects the host to the node's router. It must precede Lead and OpenProcess.
 func (h *Host) Start(router *rpc.Router, groups *datagroup.Client) {
 	h.router, h.groups = router, groups
+	h.awaitRejoins = groups.AwaitRejoins
+}
+
+// isLocal reports whether a process is this node's, or was before a restart.
+func (h *Host) isLocal(id kernel.ProcessID) bool {
+	_, local, _ := h.router.Locate(kernel.Location{Process: id})
+	return local
 }
 
 // Close ends all leaders and closes the in-memory group. It is idempotent.
@@ -205,8 +213,8 @@ func (h *Host) Leader(loc kernel.Location) (*Leader, bool) {
 	return nil, false
 }
 
-// Yield prepares a planned leadership transfer, so that it causes no nacks and few
-// redeliveries: it pauses appends and deliveries, and commits the acks that arrive shortly after.
+// Yield prepares a planned leadership transfer, so that it causes no nacks and no unknown
+// outcomes: it pauses appends and deliveries, and commits the acks that have arrived.
 // A leader that does not serve yet waits. Call resume once after the transfer, whether or not it
 // succeeded.
 func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {

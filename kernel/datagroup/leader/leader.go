@@ -12,10 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// electionWait is how long a new leader waits for a queue's single active consumer to rejoin
-// before it chooses another.
-const electionWait = 2 * time.Second
-
 // Leader serves one data group for one term. It is the local datagroup.Group, and is safe for
 // concurrent use. After the term its methods return CodeUnavailable.
 type Leader struct {
@@ -32,6 +28,8 @@ type Leader struct {
 	inherited uint64
 	rejoinBy  time.Time
 
+	claimsEnded chan struct{} // closed when the claim period is over
+
 	delayed   delayedAppends
 	deletions chan struct{} // semaphore of the timers that delete share groups
 
@@ -42,7 +40,7 @@ type Leader struct {
 
 func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64) *Leader {
 	l := &Leader{
-		host: h, location: loc, store: replica, term: term,
+		host: h, location: loc, store: replica, term: term, claimsEnded: make(chan struct{}),
 		deletions: make(chan struct{}, maxDeletions), groups: make(map[store.ShareGroupID]*shareGroup),
 	}
 	l.ctx, l.cancel = context.WithCancel(h.ctx)
@@ -64,8 +62,6 @@ func (l *Leader) run() {
 	}
 	if h.hasPeers(l.store) {
 		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
-		l.store.DeferElections(l.term)
-		defer time.AfterFunc(electionWait, func() { l.store.ResumeElections(l.term) }).Stop()
 	}
 	l.ready.Store(true)
 	for _, fn := range h.onLead {
@@ -74,6 +70,7 @@ func (l *Leader) run() {
 	h.router.Register(l.ctx, l.location, &datagrouppb.Group_ServiceDesc, service{l})
 	h.groups.SetLocal(l.ctx, l.location, l)
 	start.Unlock()
+	h.workers.Go(l.collectClaims)
 	l.verify()
 	l.mu.Lock()
 	defer l.mu.Unlock()

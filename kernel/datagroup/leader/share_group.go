@@ -32,7 +32,8 @@ type shareGroup struct {
 	consumers map[*consumer]struct{}
 	sessions  map[string]map[*consumer]struct{} // consumers by ConsumerOptions.Session
 	readers   map[*replayReader]struct{}
-	active    int // consumers that neither pull nor have stopped
+	active    int          // consumers that neither pull nor have stopped
+	newest    consumerName // the last such consumer to join
 	idleState
 }
 
@@ -251,13 +252,17 @@ const (
 	ackPoll = 2 * time.Millisecond
 )
 
-// awaitAcks waits briefly until consumers hold no records.
+// awaitAcks waits briefly until the share groups of fetching consumers have no records in flight,
+// because those consumers cannot reclaim them.
 func (l *Leader) awaitAcks(ctx context.Context) {
 	var ids []store.ShareGroupID
 	l.mu.Lock()
 	for id, g := range l.groups {
-		if len(g.consumers) > 0 {
-			ids = append(ids, id)
+		for m := range g.consumers {
+			if m.req.Options.Fetches {
+				ids = append(ids, id)
+				break
+			}
 		}
 	}
 	l.mu.Unlock()

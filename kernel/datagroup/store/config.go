@@ -38,6 +38,8 @@ type Config struct {
 	Limits Limits
 	// Discards counts discarded records; nil = a counter of the group's own.
 	Discards *kernel.Discards
+	// AwaitClaims makes each term begin with a claim period, which lasts until Replica.EndClaims.
+	AwaitClaims bool
 	// Watch receives KV writes, including replayed ones, in log order: after Get sees them
 	// and before they are confirmed. The slices are valid only during the call, which must
 	// not block or call the group. It may be nil.

@@ -254,6 +254,10 @@ func (s *shard) acquire(a *acquisition) {
 		s.held = append(s.held, a)
 		return
 	}
+	if sh.withheld {
+		sh.parked = append(sh.parked, a)
+		return
+	}
 	now := s.clock.mono()
 	s.touch(sh)
 	s.rank(sh)

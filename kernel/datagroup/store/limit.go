@@ -102,7 +102,7 @@ func (s *shard) updateEnforcement(sh *shareGroup) {
 
 // enforceLimits applies length limits and TTLs after delivery.
 func (s *shard) enforceLimits(sh *shareGroup) {
-	if sh.group == nil || s.finished {
+	if sh.group == nil || sh.withheld || s.finished {
 		return
 	}
 	if sh.group.Demand() == 0 {

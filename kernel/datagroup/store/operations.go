@@ -51,6 +51,19 @@ func (rep *Replica) SyncAcks(ctx context.Context, m *Consumer) error {
 	return err
 }
 
+// SyncAllAcks waits until all earlier settlements of all consumers are committed. It fails if term
+// has ended. As with SyncAcks, dead letters are not waited for.
+func (rep *Replica) SyncAllAcks(ctx context.Context, term uint64) error {
+	for _, s := range rep.shards {
+		s.call(s.collect)
+	}
+	committed, err := rep.prop.commandIn(term, fsm.BarrierCommand())
+	if err == nil {
+		_, err = result(ctx, committed)
+	}
+	return err
+}
+
 // Ends returns the end of each partition of a topic, nil if it is not there.
 func (rep *Replica) Ends(id kernel.TopicID) map[PartitionID]int64 {
 	ends := make(map[PartitionID]int64)
@@ -97,7 +110,8 @@ func (rep *Replica) partitions(id kernel.TopicID) []*fsm.Partition {
 }
 
 // PurgeBelow archives a group's ready records below the given offsets and returns their
-// number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound.
+// number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound, and
+// CodeUnavailable while a new leader does not know which records are in flight.
 func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[PartitionID]int64) (int64, error) {
 	sh := rep.shareGroup(id)
 	if sh == nil {
@@ -139,6 +153,9 @@ func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64
 		return 0, nil
 	}
 	s.activate(sh)
+	if sh.withheld {
+		return 0, errWithheld
+	}
 	sh.extend()
 	for _, w := range sh.windows {
 		n += w.PurgeBelow(below[w.part.ID])

@@ -71,6 +71,7 @@ func (m *Consumer) Reacquire(places []kernel.RecordID) []bool {
 		for i, p := range places {
 			held[i] = m.shard.reacquire(sh, m.id, p)
 		}
+		m.shard.resumeIfClaimed(sh)
 		m.shard.queue(sh)
 	})
 	return held

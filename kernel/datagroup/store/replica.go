@@ -71,6 +71,7 @@ func newReplica(cfg Config) *Replica {
 		s.log = cfg.Logger
 		s.deadLetters = rep.deadLetters
 		s.discards = cfg.Discards
+		s.claims.enabled = cfg.AwaitClaims
 		rep.shards = append(rep.shards, s)
 	}
 	rep.fsm = fsm.New(fsm.Config{

@@ -67,9 +67,9 @@ type shard struct {
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
-	paused            bool // see Replica.PauseDelivery
-	finished          bool // nothing is delivered any more
-	electionsDeferred bool // see Replica.DeferElections
+	paused   bool // see Replica.PauseDelivery
+	finished bool // nothing is delivered any more
+	claims   claimPeriod
 
 	fetcher *repair.Fetcher // nil for an in-memory group
 	lease   func() int64    // see raftgroup.Group.Lease; nil without peers
@@ -330,7 +330,7 @@ func (s *shard) pumpGroup(sh *shareGroup, budget int, now int64) (assigned int) 
 	if s.rank(sh) {
 		s.retry(sh)
 	}
-	if sh.deadLetterCapacity() == 0 { // resumes when a dead-letter batch completes
+	if sh.withheld || sh.deadLetterCapacity() == 0 { // resumes when the claims end or a dead-letter batch completes
 		s.touch(sh)
 		return 0
 	}
@@ -480,7 +480,6 @@ func (s *shard) addShare(sh *shareGroup) {
 	if s.ahead > 0 {
 		sh.policy.ReadAhead = s.ahead
 	}
-	sh.policy.DeferElection = s.electionsDeferred
 	sh.topic.state.shares = addShare(sh.topic.state.shares, sh)
 }
 
@@ -568,6 +567,7 @@ func (s *shard) deactivate(sh *shareGroup) {
 func (s *shard) lead(term uint64) {
 	s.stepDown(errNotLeading)
 	s.term = term
+	s.claims.open = s.claims.enabled
 	for _, t := range s.topics {
 		for _, p := range t.state.parts {
 			p.trim.asked = 0 // an earlier term's trim may have been lost
@@ -593,6 +593,7 @@ func (s *shard) activate(sh *shareGroup) {
 		w.extend()
 	}
 	s.reacquireBound(sh)
+	s.claims.add(sh)
 }
 
 // stepDown drops all in-flight state and ends all consumers.
@@ -602,9 +603,7 @@ func (s *shard) stepDown(reason error) {
 	}
 	s.term = 0
 	s.lapsed, s.paused = false, false
-	if s.electionsDeferred {
-		s.deferElections(false)
-	}
+	s.claims.close()
 	s.section = s.section[:0]
 	s.urgent = false
 	s.cuts = s.cuts[:0]
@@ -644,7 +643,7 @@ func (s *shard) join(sh *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 	s.activate(sh)
 	id, err := sh.group.Join(sharegroup.Options{
 		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches, Unthrottled: opt.AutoSettle, Connection: uint64(conn),
-		Priority: opt.Priority, WasActive: opt.WasActive, Timeout: int64(max(opt.Timeout, 0)),
+		Priority: opt.Priority, WasActive: opt.WasActive, Since: opt.Since, Timeout: int64(max(opt.Timeout, 0)),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.Address().Group, "conflict with an exclusive consumer")

@@ -2,37 +2,6 @@ package store
 
 import "github.com/trivium-mq/trivium/kernel"
 
-// DeferElections stops the election of single active consumers until ResumeElections or the
-// end of term, so that the consumer that was active at the previous leader can rejoin. That
-// consumer is elected at once.
-func (rep *Replica) DeferElections(term uint64) { rep.deferElections(term, true) }
-
-// ResumeElections reverses DeferElections.
-func (rep *Replica) ResumeElections(term uint64) { rep.deferElections(term, false) }
-
-func (rep *Replica) deferElections(term uint64, deferred bool) {
-	for _, s := range rep.shards {
-		s.ask(func() { // later joins queue behind it
-			if s.term == term {
-				s.deferElections(deferred)
-			}
-		})
-	}
-}
-
-func (s *shard) deferElections(deferred bool) {
-	s.electionsDeferred = deferred
-	for _, t := range s.topics {
-		for _, sh := range t.state.shares {
-			sh.policy.DeferElection = deferred
-			if sh.group != nil && sh.policy.SingleActive {
-				sh.group.SetPolicy(sh.policy)
-				s.queue(sh)
-			}
-		}
-	}
-}
-
 // Activity returns the consumer's role in its group.
 func (m *Consumer) Activity() kernel.Activity {
 	switch stat := &m.share.stat; {
@@ -60,10 +29,22 @@ func (sh *shareGroup) publishActive() {
 	if sh.group != nil && sh.policy.SingleActive {
 		m = sh.consumers[sh.group.Active()]
 	}
-	if sh.stat.active.Load() != m {
+	if old := sh.stat.active.Load(); old != m {
 		sh.stat.active.Store(m)
+		if old != nil && sh.consumers[old.id] == old { // it keeps the role if the term has ended
+			old.setActive(false)
+		}
+		if m != nil {
+			m.setActive(true)
+		}
 	}
 	if sh.stat.singleActive.Load() != sh.policy.SingleActive {
 		sh.stat.singleActive.Store(sh.policy.SingleActive)
+	}
+}
+
+func (m *Consumer) setActive(active bool) {
+	if to, ok := m.to.(kernel.RoleReceiver); ok {
+		to.SetActive(active)
 	}
 }

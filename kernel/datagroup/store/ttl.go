@@ -131,7 +131,7 @@ func (s *shard) reserveForWaiting(sh *shareGroup, w *window, end int64) {
 	if sh.group.Demand() == 0 {
 		return
 	}
-	if sh.group.Ready() > 0 {
+	if sh.group.Ready() > 0 && !sh.withheld {
 		s.expireHead(sh, w, s.clock.wall()) // they use up no credit
 	}
 	if spare := sh.group.Demand() - sh.group.Ready(); spare > 0 {

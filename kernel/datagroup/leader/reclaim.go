@@ -1,0 +1,155 @@
+package leader
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+)
+
+// maxClaimPeriod ends a claim period that waits for a node which neither answers nor loses its
+// lease, for example because the catalog has no quorum. It is shorter than rpc.Timeout so that
+// the requests that wait still succeed.
+const maxClaimPeriod = 20 * time.Second
+
+var errLateExclusive = kernel.Errorf(kernel.CodeFenced, "", "",
+	"exclusive consumer cancelled: its node was cut off from the queue's leader, and other consumers may have received messages")
+
+// collectClaims runs the claim period: it waits until each node has rejoined its consumers or has
+// lost its lease.
+func (l *Leader) collectClaims() {
+	if l.location.Process == 0 {
+		ctx, cancel := context.WithTimeout(l.ctx, maxClaimPeriod)
+		defer cancel()
+		if missing := l.awaitNodes(ctx); len(missing) > 0 && l.ctx.Err() == nil {
+			l.host.cfg.Logger.Warn().Uint32("data_group", l.location.Group).Strs("nodes", missing).
+				Msg("nodes did not reclaim their deliveries after a leader change; those messages are delivered again")
+		}
+	}
+	l.store.EndClaims(l.term)
+	close(l.claimsEnded)
+}
+
+// awaitNodes asks every process that may have consumers. If ctx ends first, it returns the nodes
+// that have not answered.
+func (l *Leader) awaitNodes(ctx context.Context) (missing []string) {
+	h := l.host
+	answers := make(chan kernel.ProcessID)
+	answered := make(map[kernel.ProcessID]bool) // false while the answer is outstanding
+	await := func(id kernel.ProcessID, node string) {
+		done, asked := answered[id]
+		if !done {
+			missing = append(missing, node)
+		}
+		if asked {
+			return
+		}
+		answered[id] = false
+		go func() {
+			h.awaitRejoins(ctx, l.location, id)
+			select {
+			case answers <- id:
+			case <-ctx.Done():
+			}
+		}()
+	}
+	for {
+		h.mu.Lock()
+		advanced := h.advanced
+		h.mu.Unlock()
+		missing = nil
+		await(0, "this node")
+		state := h.cfg.View.State()
+		state.Processes(func(id kernel.ProcessID, node string) {
+			if !state.LeaseLost(id) && !h.isLocal(id) {
+				await(id, node)
+			}
+		})
+		if len(missing) == 0 || ctx.Err() != nil {
+			return missing
+		}
+		select {
+		case id := <-answers:
+			answered[id] = ctx.Err() == nil
+		case <-advanced:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// SyncAcks implements datagroup.Leader.
+func (l *Leader) SyncAcks(ctx context.Context) error { return l.store.SyncAllAcks(ctx, l.term) }
+
+// consumerName identifies a consumer across its joins.
+type consumerName struct {
+	connection kernel.ConnectionID
+	channel    int
+	tag        string
+}
+
+func nameOf(req *datagroup.JoinRequest) consumerName {
+	return consumerName{req.Connection, req.Options.Channel, req.Options.Tag}
+}
+
+// admit protects exclusive use across a leader change. A new consumer that could conflict with
+// one that is about to rejoin waits for the end of the claim period. An exclusive consumer may
+// rejoin only if no other one can have received records in between.
+func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRequest) error {
+	o := &req.Options
+	if o.Pull || l.location.Process != 0 || o.Replay.Applies(l.queueType(g)) {
+		return nil
+	}
+	l.mu.Lock()
+	hadExclusive := g.marks&markExclusive != 0
+	newest := g.newest
+	l.mu.Unlock()
+	switch {
+	case req.Rejoin == datagroup.FirstJoin:
+		if hadExclusive || o.Exclusive && g.created <= l.inherited {
+			return l.await(ctx, l.claimsEnded, "consumers to rejoin")
+		}
+	case !o.Exclusive || req.Rejoin == datagroup.SameLeader && newest == nameOf(req):
+	case l.claimPeriodOver():
+		return errLateExclusive
+	}
+	return nil
+}
+
+func (l *Leader) claimPeriodOver() bool {
+	select {
+	case <-l.claimsEnded:
+		return true
+	default:
+		return false
+	}
+}
+
+// markExclusive logs that a share group has had an exclusive consumer, so that later leaders
+// reserve it for that consumer during their claim period.
+func (l *Leader) markExclusive(m *consumer) error {
+	if !m.req.Options.Exclusive || !l.host.hasPeers(l.store) {
+		return nil
+	}
+	return l.mark(m.g, markExclusive, l.store.Mark)
+}
+
+// reclaim gives a consumer that rejoins the records that it holds, and tells it which it has lost.
+func (m *consumer) reclaim(held []kernel.RecordID, to kernel.Receiver) {
+	if len(held) == 0 {
+		return
+	}
+	take := m.Reclaim
+	if m.req.Rejoin == datagroup.SameLeader { // they were requeued when the consumer was abandoned
+		take = m.Reacquire
+	}
+	var lost []kernel.RecordID
+	for i, ok := range take(held) {
+		if !ok {
+			lost = append(lost, held[i])
+		}
+	}
+	if holder, ok := to.(kernel.Holder); ok && len(lost) > 0 {
+		holder.Lost(lost)
+	}
+}

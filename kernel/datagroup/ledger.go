@@ -1,0 +1,171 @@
+package datagroup
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// confirmInterval is how long acks collect before a node asks the leader whether they are
+// committed. Asking costs one log entry.
+const confirmInterval = 500 * time.Millisecond
+
+// ledger is what a consumer must tell the next leader: the records that it holds, and the acks
+// that may not have been committed. consumer.mu guards it.
+type ledger struct {
+	held recordSet // delivered, and no ack was passed to a leader
+	lost recordSet // unacked, and a leader has refused the claim
+
+	// unconfirmed holds the accepts and rejects that were passed to a leader. A release is not
+	// kept: its record may be with another consumer by now, whose claim must win.
+	unconfirmed []kernel.Ack
+	confirming  int // length of the prefix that a confirmer waits for
+}
+
+// delivered adds a batch. accepted means that it was settled on delivery.
+func (l *ledger) delivered(batch []kernel.Delivery, accepted bool) {
+	if accepted {
+		for i := range batch {
+			l.keep(kernel.Accept, batch[i].Partition, batch[i].Offset, batch[i].Offset)
+		}
+		return
+	}
+	l.held.addBatch(batch)
+	for i := 0; i < len(batch) && !l.lost.empty(); i++ {
+		l.lost.remove(kernel.RecordID{Partition: batch[i].Partition, Offset: batch[i].Offset})
+	}
+}
+
+// settled notes an ack that is passed to the leader, and reports whether it names a lost record.
+func (l *ledger) settled(a kernel.Ack) (lost bool) {
+	if a.Outcome == kernel.Renew {
+		return false
+	}
+	l.held.removeRange(a.Partition, a.First, a.Last, func(first, last int64) {
+		if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
+			l.keep(a.Outcome, a.Partition, first, last)
+		}
+	})
+	l.lost.removeRange(a.Partition, a.First, a.Last, func(_, _ int64) { lost = true })
+	return lost
+}
+
+func (l *ledger) keep(o kernel.Outcome, partition int32, first, last int64) {
+	if n := len(l.unconfirmed); n > l.confirming {
+		if a := &l.unconfirmed[n-1]; a.Last+1 == first && a.Outcome == o && a.Partition == partition {
+			a.Last = last
+			return
+		}
+	}
+	l.unconfirmed = append(l.unconfirmed, kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+}
+
+// confirmed forgets the acks that a confirmer waited for.
+func (l *ledger) confirmed() {
+	n := copy(l.unconfirmed, l.unconfirmed[l.confirming:])
+	l.unconfirmed = l.unconfirmed[:n]
+	l.confirming = 0
+	if n == 0 {
+		l.unconfirmed = nil
+	}
+}
+
+// claims returns JoinRequest.Held.
+func (l *ledger) claims() []kernel.RecordID {
+	all := recordSet{words: maps.Clone(l.held.words)}
+	for _, a := range l.unconfirmed {
+		for offset := a.First; offset <= a.Last; offset++ {
+			all.add(kernel.RecordID{Partition: a.Partition, Offset: offset})
+		}
+	}
+	return all.sorted()
+}
+
+// refused notes the claims that a leader has refused, and returns the unacked ones among them.
+func (l *ledger) refused(records []kernel.RecordID) (unacked []kernel.RecordID) {
+	for _, r := range records {
+		if l.held.remove(r) {
+			l.lost.add(r)
+			unacked = append(unacked, r)
+		}
+	}
+	return unacked
+}
+
+// confirmer learns which acks the leader of a link has committed, with one call for all of the
+// link's consumers. It runs only while there are unconfirmed acks.
+type confirmer struct {
+	link     *link
+	syncAcks func(context.Context) error // see Leader.SyncAcks
+
+	mu        sync.Mutex
+	waiting   []*attachment
+	scheduled bool // a round is due or running
+}
+
+// add includes an attachment in the next round.
+func (c *confirmer) add(a *attachment) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.waiting = append(c.waiting, a)
+	if !c.scheduled {
+		c.scheduled = true
+		time.AfterFunc(confirmInterval, c.run)
+	}
+}
+
+// run is one round.
+func (c *confirmer) run() {
+	if c.link.ctx.Err() != nil { // the consumers send their acks to the next leader
+		return
+	}
+	c.mu.Lock()
+	round := c.waiting
+	c.waiting = nil
+	c.mu.Unlock()
+	for _, a := range round {
+		a.beginConfirm()
+	}
+	committed := !c.link.paused.Load() && c.syncAcks(c.link.ctx) == nil
+	for _, a := range round {
+		a.endConfirm(committed)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.scheduled = len(c.waiting) > 0
+	if c.scheduled {
+		time.AfterFunc(confirmInterval, c.run)
+	}
+}
+
+// requestConfirm has the consumer's unconfirmed acks confirmed. The caller holds mu.
+func (m *consumer) requestConfirm() {
+	if a := m.at; a != nil && !a.confirming && len(m.ledger.unconfirmed) > 0 {
+		a.confirming = true
+		a.link.confirmer.add(a)
+	}
+}
+
+func (a *attachment) beginConfirm() {
+	m := a.consumer
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.at == a {
+		m.ledger.confirming = len(m.ledger.unconfirmed)
+	}
+}
+
+func (a *attachment) endConfirm(committed bool) {
+	m := a.consumer
+	m.mu.Lock()
+	a.confirming = false
+	if m.at == a && committed && !a.broken { // the leader ignores the acks of a consumer that it has ended
+		m.ledger.confirmed()
+	}
+	m.requestConfirm()
+	m.mu.Unlock()
+	a.retire()
+}
