@@ -246,7 +246,7 @@ func TestDirectAppendDoesNotAllocate(t *testing.T) {
 
 func BenchmarkRemoteAppend(b *testing.B) {
 	c := newCluster(b)
-	c.lead(group1, 0, func(context.Context) Group { return groupFunc(confirm) })
+	c.lead(group1, 0, func(context.Context) Leader { return groupFunc(confirm) })
 	var done counter
 	g := c.nodes[1].Group(group1)
 	a := &Append{Targets: testTargets, Record: &kernel.Record{Key: []byte("key"), Value: make([]byte, 100), Headers: []kernel.Header{{Key: "h", Value: []byte("v")}}}}

@@ -48,6 +48,8 @@ type Client struct {
 	cancel  context.CancelFunc
 	// leaderWait is how long appends and joins wait for a leader.
 	leaderWait time.Duration
+	// confirmWait is how long acks collect before the leader is asked whether they are committed.
+	confirmWait time.Duration
 
 	mu     sync.RWMutex
 	groups map[kernel.Location]*group
@@ -55,7 +57,7 @@ type Client struct {
 
 // New returns a client. It starts goroutines only for the groups that are used.
 func New(cfg Config) *Client {
-	c := &Client{cfg: cfg, id: rand.Uint64(), leaderWait: rpc.Timeout, groups: make(map[kernel.Location]*group)}
+	c := &Client{cfg: cfg, id: rand.Uint64(), leaderWait: rpc.Timeout, confirmWait: confirmInterval, groups: make(map[kernel.Location]*group)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -97,7 +99,8 @@ func (c *Client) group(loc kernel.Location) *group {
 }
 
 // Ops returns a client for the other operations of the group at loc. The leader runs them after
-// the acks that this node's consumers have made before.
+// the acks that this node's consumers have passed to it. An exclusive consumer that a leader change
+// cancels is told before a later operation returns.
 func (c *Client) Ops(loc kernel.Location) datagrouppb.GroupClient {
 	return datagrouppb.NewGroupClient(opsConn{c.cfg.Router.At(loc), c.group(loc)})
 }
@@ -115,7 +118,11 @@ func (c opsConn) Invoke(ctx context.Context, method string, req, reply any, opts
 	if s != nil {
 		s.syncAcks(ctx)
 	}
-	return c.ClientConnInterface.Invoke(ctx, method, req, reply, opts...)
+	err := c.ClientConnInterface.Invoke(ctx, method, req, reply, opts...)
+	if err == nil {
+		c.group.exclusive.await(ctx, (*link).ended) // the operation has taken effect even if ctx ends
+	}
+	return err
 }
 
 // SetLocal makes local serve loc, for this node and the others, until ctx ends. It does not block.
@@ -180,7 +187,8 @@ type group struct {
 	// calls is held for reading during each Append call of local.
 	calls sync.RWMutex
 
-	roster roster
+	consumers roster
+	exclusive roster // the exclusive ones among them
 
 	mu      sync.Mutex
 	local   *server         // nil unless this node leads

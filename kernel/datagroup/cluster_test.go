@@ -68,6 +68,7 @@ func newCluster(t testing.TB) *testCluster {
 		n := &testNode{testCluster: c}
 		router := rpc.NewRouter(strconv.Itoa(i), n)
 		n.Client = New(Config{Router: router, Logger: zerolog.Nop(), Discards: kernel.NewDiscards(zerolog.Nop())})
+		n.confirmWait = 5 * time.Millisecond
 		n.process.Store(uint32(i + 1))
 		listener := bufconn.Listen(1 << 16)
 		server := grpc.NewServer(grpc.UnknownServiceHandler(router.Handle), grpc.MaxRecvMsgSize(rpc.MaxMessage), grpc.StaticStreamWindowSize(1<<20))
@@ -104,7 +105,7 @@ func (c *testCluster) Changed() <-chan struct{} {
 }
 
 // lead starts a term on a node. newGroup gets the term's context.
-func (c *testCluster) lead(loc kernel.Location, node int, newGroup func(context.Context) Group) {
+func (c *testCluster) lead(loc kernel.Location, node int, newGroup func(context.Context) Leader) {
 	c.depose(loc)
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.nodes[node].SetLocal(ctx, loc, newGroup(ctx))
@@ -197,6 +198,8 @@ type testQueue struct {
 	set   *store.TargetSet
 	id    store.ShareGroupID
 
+	beforeJoin func(*JoinRequest) // may be nil
+
 	joinMu    sync.Mutex
 	joins     []JoinRequest
 	abandoned int
@@ -226,7 +229,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 }
 
 func (q *testQueue) moveTo(node int) {
-	q.lead(q.loc, node, func(ctx context.Context) Group { return &queueTerm{q, ctx} })
+	q.lead(q.loc, node, func(ctx context.Context) Leader { return &queueTerm{q, ctx} })
 }
 
 // fill appends n records of a size.
@@ -262,6 +265,10 @@ type queueTerm struct {
 
 func (q *queueTerm) Wait(stop <-chan struct{}) error { return q.store.Wait(stop) }
 
+func (q *queueTerm) SyncAcks(ctx context.Context) error {
+	return q.store.SyncAllAcks(ctx, store.VolatileTerm)
+}
+
 func (q *queueTerm) Append(a *Append, done kernel.Completion, token uint64) error {
 	if q.ctx.Err() != nil {
 		return rpc.ErrNotLeader
@@ -272,6 +279,9 @@ func (q *queueTerm) Append(a *Append, done kernel.Completion, token uint64) erro
 func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
 	if q.ctx.Err() != nil {
 		return nil, rpc.ErrNotLeader
+	}
+	if q.beforeJoin != nil {
+		q.beforeJoin(req)
 	}
 	opt := req.Options
 	opt.AutoSettle = opt.AutoSettle && !req.Remote
@@ -463,15 +473,10 @@ func (c *testConsumer) awaitOutcome(of map[uint16]error, id uint16) (err error) 
 	return err
 }
 
-// holder is a consumer that keeps its deliveries across a failover.
+// holder is a consumer that is told of lost deliveries.
 type holder struct {
 	*testConsumer
-	holding, lost []kernel.RecordID
-}
-
-func (h *holder) Holding() (list []kernel.RecordID) {
-	h.locked(func() { list = slices.Clone(h.holding) })
-	return list
+	lost []kernel.RecordID
 }
 
 func (h *holder) Lost(records []kernel.RecordID) {

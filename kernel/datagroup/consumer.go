@@ -27,9 +27,10 @@ type consumer struct {
 	group *group
 	to    kernel.Receiver
 	// session is JoinRequest.Group if the consumer is ordered, and otherwise empty.
-	session string
-	auto    bool  // ConsumerOptions.AutoSettle
-	since   int64 // see ConsumerOptions.Since
+	session   string
+	auto      bool  // ConsumerOptions.AutoSettle
+	exclusive bool  // ConsumerOptions.Exclusive
+	since     int64 // see ConsumerOptions.Since
 
 	// op serializes joining and the calls that wait for delivery to pause or end. It guards req.
 	op  sync.Mutex
@@ -71,7 +72,7 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 		}
 		return nil, rpc.ErrNotLeader
 	}
-	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle}
+	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive}
 	m.qos2Methods.caller = m
 	if req.ordered() {
 		m.session = req.Group
@@ -191,7 +192,10 @@ func (a *attachment) start() {
 
 // enroll moves the consumer to l in the roster, or removes it if l is nil. The caller holds mu.
 func (m *consumer) enroll(l *link) {
-	m.group.roster.move(m.last, l)
+	m.group.consumers.move(m.last, l)
+	if m.exclusive {
+		m.group.exclusive.move(m.last, l)
+	}
 	m.last = l
 }
 
@@ -297,24 +301,19 @@ func (a *attachment) rejoin() {
 		release := a.withhold()
 		defer release()
 	}
-	var err error
 	for !m.isDone() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.leaderWait)
-		err = m.attach(ctx)
+		err := m.attach(ctx)
 		cancel()
 		if err == nil {
 			return
 		}
 		if !kernel.Unserved(err) || c.ctx.Err() != nil {
-			break
+			m.op.Lock() // Ended must not follow Leave
+			m.end(err)
+			m.op.Unlock()
 		}
 	}
-	if m.isDone() {
-		return
-	}
-	m.op.Lock() // Ended must not follow Leave
-	defer m.op.Unlock()
-	m.end(err)
 }
 
 // end tells the consumer that it has ended, unless it knows.
@@ -324,11 +323,14 @@ func (m *consumer) end(reason error) {
 	if m.reason == nil {
 		m.reason = reason
 	}
-	m.stop()
+	m.stopped = true
 	m.mu.Unlock()
 	if report && m.to != nil {
 		m.to.Ended(reason)
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stop() // after Ended, because operations may wait for the roster
 }
 
 // reportsEnd reports whether a consumer is told that it has ended. One that has stopped is told

@@ -52,7 +52,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 		consumers: make(map[uint64]*remoteConsumer), calls: make(map[uint64]func(*datagrouppb.ConsumerReply)),
 	}
 	linked, unlink := context.WithCancel(context.Background())
-	s.link = newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
+	s.link = c.newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
 		return s.call(ctx, action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS), nil)
 	})
 	go s.send(stream, c)

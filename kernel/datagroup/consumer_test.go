@@ -35,22 +35,22 @@ func TestRejoinWithRemainingCredit(t *testing.T) {
 		c.Credit(3)
 		c.expect(0, 1)
 		q.fail(c)
-		c.Settle(kernel.Accept, 0, 0, 0) // ignored
-		c.Credit(2)
+		c.Settle(kernel.Accept, 0, 0, 0)
+		c.Credit(1)
 		q.fill(3, 1)
 		q.moveTo(next)
-		c.expect(0, 1, 0, 1, 2)
-		q.awaitCounts(2, 3)
-		if !c.got[2].Redelivered || !q.joined()[1].Options.WasActive || c.ended != nil {
-			t.Errorf("redelivered = %v, WasActive = %v, ended = %v; want true, true, nil", c.got[2].Redelivered, q.joined()[1].Options.WasActive, c.ended)
+		c.expect(0, 1, 2, 3)
+		q.awaitCounts(1, 3)
+		if got := q.joined()[1]; got.Rejoin != NewLeader || len(got.Held) != 2 || c.ended != nil {
+			t.Errorf("Rejoin = %v, Held = %v, ended = %v; want NewLeader, two records and nil", got.Rejoin, got.Held, c.ended)
 		}
 	})
 }
 
 // joinOrdered joins as a subscription of a persistent MQTT session.
-func (q *testQueue) joinOrdered(node int, to kernel.Receiver) Consumer {
+func (q *testQueue) joinOrdered(node int, tag string, to kernel.Receiver) Consumer {
 	q.t.Helper()
-	req := &JoinRequest{Group: kernel.SessionAddress("/", "s", kernel.Filter, "t").Group}
+	req := &JoinRequest{Group: kernel.SessionAddress("/", "s", kernel.Filter, "t").Group, Options: kernel.ConsumerOptions{Tag: tag}}
 	m, err := q.nodes[node].Group(q.loc).Join(q.t.Context(), req, to)
 	if err != nil {
 		q.t.Fatalf("Join: %v", err)
@@ -62,7 +62,7 @@ func TestOrderedConsumerTakesDeliveriesUnderWay(t *testing.T) {
 	q := newCluster(t).newQueue(group1, 0)
 	q.fill(3, 1)
 	c := q.newConsumer()
-	c.Consumer = q.joinOrdered(1, c)
+	c.Consumer = q.joinOrdered(1, "", c)
 	thaw := q.nodes[1].freeze()
 	c.Credit(2)
 	q.awaitCounts(1, 2)
@@ -73,24 +73,16 @@ func TestOrderedConsumerTakesDeliveriesUnderWay(t *testing.T) {
 	c.expect(0, 1, 2)
 }
 
-// slowHolder cannot join again until proceed is closed.
-type slowHolder struct {
-	holder
-	proceed chan struct{}
-}
-
-func (h *slowHolder) Holding() []kernel.RecordID {
-	select {
-	case <-h.proceed:
-	case <-h.t.Context().Done():
-	}
-	return nil
-}
-
 func TestOrderedConsumersResumeTogether(t *testing.T) {
 	eachMove(t, func(t *testing.T, q *testQueue, next int) {
-		fast, slow := q.newConsumer(), &slowHolder{holder{testConsumer: q.newConsumer()}, make(chan struct{})}
-		fast.Consumer, slow.Consumer = q.joinOrdered(0, fast), q.joinOrdered(0, slow)
+		proceed := make(chan struct{})
+		q.beforeJoin = func(req *JoinRequest) {
+			if req.Rejoin != FirstJoin && req.Options.Tag == "slow" {
+				<-proceed
+			}
+		}
+		fast, slow := q.newConsumer(), q.newConsumer()
+		fast.Consumer, slow.Consumer = q.joinOrdered(0, "fast", fast), q.joinOrdered(0, "slow", slow)
 		fast.Credit(1)
 		q.fail(fast)
 		q.fill(1, 1)
@@ -101,28 +93,29 @@ func TestOrderedConsumersResumeTogether(t *testing.T) {
 		other.expect(0) // so fast has no credit
 
 		q.fill(1, 1)
-		close(slow.proceed)
+		close(proceed)
 		fast.expect(1)
 	})
 }
 
-func TestAcksOfAnEarlierLeader(t *testing.T) {
+func TestAcksOfLostRecords(t *testing.T) {
 	eachMove(t, func(t *testing.T, q *testQueue, next int) {
 		q.fill(3, 1)
 		c := q.join(0, kernel.ConsumerOptions{})
 		c.Credit(2)
 		c.expect(0, 1)
 		q.fail(c)
+		thief, err := q.store.Join(q.id, kernel.ConsumerOptions{Pull: true}, nil)
+		if err != nil || slices.Contains(thief.Reacquire([]kernel.RecordID{{Offset: 0}, {Offset: 1}}), false) {
+			t.Fatalf("failed to take the records: %v", err)
+		}
 		q.moveTo(next)
-		other := q.join(2, kernel.ConsumerOptions{})
-		other.Credit(2)
-		other.expect(0, 1)
 		c.Credit(1)
 		c.expect(0, 1, 2)
 
 		c.Settle(kernel.Accept, 0, 0, 0)
 		if err := c.Commit(t.Context(), []kernel.Ack{{First: 1, Last: 1}}); !kernel.Unserved(err) {
-			t.Errorf("Commit of an earlier leader's delivery = %v, want CodeUnavailable", err)
+			t.Errorf("Commit of a lost record = %v, want CodeUnavailable", err)
 		}
 		if err := c.Commit(t.Context(), []kernel.Ack{{First: 2, Last: 2}}); err != nil {
 			t.Errorf("Commit of the new leader's delivery = %v, want success", err)
@@ -143,7 +136,6 @@ func TestHolderKeepsItsRecords(t *testing.T) {
 		if err != nil || !thief.Reacquire([]kernel.RecordID{{Offset: 0}})[0] {
 			t.Fatalf("failed to take record 0: %v", err)
 		}
-		h.locked(func() { h.holding = []kernel.RecordID{{Offset: 3}} })
 		h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
 		h.Settle(kernel.Accept, 0, 1, 1)
 		h.BindQoS2(kernel.QoS2ID{PacketID: 2, Count: 2}, 0, 2)
@@ -207,15 +199,18 @@ func TestQoS2CallsWaitDuringATransfer(t *testing.T) {
 	}
 }
 
-func TestExclusiveConsumerEndsAtFailover(t *testing.T) {
+func TestCommitWaitsForALeader(t *testing.T) {
 	eachMove(t, func(t *testing.T, q *testQueue, next int) {
-		c := q.join(0, kernel.ConsumerOptions{Exclusive: true})
+		q.fill(1, 1)
+		c := q.join(0, kernel.ConsumerOptions{})
+		c.Credit(1)
+		c.expect(0)
 		q.fail(c)
-		q.moveTo(next)
-		c.until("the consumer has ended or joined again", func() bool { return c.ended != nil || len(q.joined()) > 1 })
-		if kernel.CodeOf(c.ended) != kernel.CodeFenced {
-			t.Errorf("exclusive consumer: Ended(%v), want CodeFenced", c.ended)
+		go q.moveTo(next)
+		if err := c.Commit(t.Context(), []kernel.Ack{{}}); err != nil {
+			t.Errorf("Commit = %v, want success", err)
 		}
+		q.awaitCounts(0, 0)
 	})
 }
 
@@ -306,4 +301,20 @@ func TestManyConsumersRejoin(t *testing.T) {
 		defer q.joinMu.Unlock()
 		return len(q.joins) == 2*n
 	})
+}
+
+// BenchmarkRejoin measures a leader change for 50,000 consumers on another node that hold one
+// record each.
+func BenchmarkRejoin(b *testing.B) {
+	const consumers = 50_000
+	q := newCluster(b).newQueue(group1, 0)
+	q.fill(consumers, 1)
+	for range consumers {
+		q.join(2, kernel.ConsumerOptions{}).Credit(1)
+	}
+	q.awaitCounts(0, consumers)
+	for next := 1; b.Loop(); next = 1 - next {
+		q.moveTo(next)
+		q.nodes[2].group(group1).awaitRejoins(b.Context(), q.nodes[next].group(group1).local.link.leader)
+	}
 }

@@ -58,6 +58,8 @@ type groupFunc func(*Append, kernel.Completion, uint64) error
 
 func (groupFunc) Wait(<-chan struct{}) error { return nil }
 
+func (groupFunc) SyncAcks(context.Context) error { return nil }
+
 func (f groupFunc) Append(a *Append, done kernel.Completion, token uint64) error {
 	return f(a, done, token)
 }
@@ -67,7 +69,7 @@ func (groupFunc) Join(context.Context, *JoinRequest, kernel.Receiver) (Consumer,
 }
 
 func (c *testCluster) leadWith(loc kernel.Location, node int, f groupFunc) {
-	c.lead(loc, node, func(context.Context) Group { return f })
+	c.lead(loc, node, func(context.Context) Leader { return f })
 }
 
 func contractAppendFields(t *testing.T, q *testQueue, node int) {
@@ -100,9 +102,9 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 
 func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 	want := JoinRequest{
-		Topic: kernel.TopicID{1}, Group: "\xff", Revision: 2, Connection: 3, Epoch: 4, Held: []kernel.RecordID{{Partition: 5, Offset: 6}},
+		Topic: kernel.TopicID{1}, Group: "\xff", Revision: 2, Connection: 3, Epoch: 4, Rejoin: SameLeader, Held: []kernel.RecordID{{Partition: 5, Offset: 6}},
 		Options: kernel.ConsumerOptions{
-			AutoSettle: true, Exclusive: true, Priority: -7, Timeout: time.Hour, WasActive: true, Session: "s", Tag: "t", Channel: 8, Prefetch: 9,
+			AutoSettle: true, Exclusive: true, Priority: -7, Timeout: time.Hour, WasActive: true, Since: 12, Session: "s", Tag: "t", Channel: 8, Prefetch: 9,
 			Replay: &kernel.Replay{From: kernel.Position{Kind: 1, Value: 10}, Resume: []int64{11}, Filter: []string{"f"}, Unfiltered: true},
 		},
 	}

@@ -47,7 +47,7 @@ type modelAppend struct {
 	token uint64
 }
 
-func (l *modelLog) newTerm(ctx context.Context) Group {
+func (l *modelLog) newTerm(ctx context.Context) Leader {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.term = ctx
@@ -323,8 +323,6 @@ func TestMutants(t *testing.T) {
 	histories := []string{"TRIVIUM_HISTORIES=100"}
 	mutants.Check(t, mutants.Run{Test: "TestAppendHistories", Env: histories, Finding: "violation: .*"},
 		"confirm-on-broken-link", "resend-unknown", "resend-out-of-order")
-	mutants.Check(t, mutants.Run{
-		Test: "(TestConsumerHistories|TestExclusiveConsumerEndsAtFailover|TestHolderKeepsItsRecords)", Env: []string{"TRIVIUM_HISTORIES=3"},
-		Finding: "(violation|exclusive consumer|acks without a leader): .*",
-	}, "credit-twice", "exclusive-rejoins", "lost-acks")
+	mutants.Check(t, mutants.Run{Test: "(TestConsumerHistories|TestReclaimHistories)", Env: []string{"TRIVIUM_HISTORIES=3"}, Finding: "violation: .*"},
+		"credit-twice", "lost-acks", "acks-not-resent", "acks-confirmed-early", "rejoins-not-awaited", "stopped-consumer-claims-nothing")
 }

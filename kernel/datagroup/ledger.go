@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// confirmInterval is how long acks collect before a node asks the leader whether they are
-// committed. Asking costs one log entry.
+// confirmInterval is the default of Client.confirmWait. Each round costs one log entry.
 const confirmInterval = 500 * time.Millisecond
 
 // ledger is what a consumer must tell the next leader: the records that it holds, and the acks
@@ -99,6 +98,7 @@ func (l *ledger) refused(records []kernel.RecordID) (unacked []kernel.RecordID) 
 // link's consumers. It runs only while there are unconfirmed acks.
 type confirmer struct {
 	link     *link
+	wait     time.Duration               // before each round
 	syncAcks func(context.Context) error // see Leader.SyncAcks
 
 	mu        sync.Mutex
@@ -113,7 +113,7 @@ func (c *confirmer) add(a *attachment) {
 	c.waiting = append(c.waiting, a)
 	if !c.scheduled {
 		c.scheduled = true
-		time.AfterFunc(confirmInterval, c.run)
+		time.AfterFunc(c.wait, c.run)
 	}
 }
 
@@ -137,7 +137,7 @@ func (c *confirmer) run() {
 	defer c.mu.Unlock()
 	c.scheduled = len(c.waiting) > 0
 	if c.scheduled {
-		time.AfterFunc(confirmInterval, c.run)
+		time.AfterFunc(c.wait, c.run)
 	}
 }
 

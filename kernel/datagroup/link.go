@@ -34,9 +34,10 @@ type siblings struct {
 	moved chan struct{} // closed when all have left or joined elsewhere
 }
 
-func newLink(ctx context.Context, leader uint64, join joinFunc, syncAcks func(context.Context) error) *link {
+func (c *Client) newLink(ctx context.Context, leader uint64, join joinFunc, syncAcks func(context.Context) error) *link {
 	l := &link{ctx: ctx, leader: leader, join: join, attached: make(map[*attachment]struct{}), sessions: make(map[string]*siblings)}
 	l.confirmer.link = l
+	l.confirmer.wait = c.confirmWait
 	l.confirmer.syncAcks = syncAcks
 	context.AfterFunc(ctx, func() {
 		for _, a := range l.attachments() {
@@ -45,6 +46,8 @@ func newLink(ctx context.Context, leader uint64, join joinFunc, syncAcks func(co
 	})
 	return l
 }
+
+func (l *link) ended() bool { return l.ctx.Err() != nil }
 
 func (l *link) attachments() []*attachment {
 	l.mu.Lock()

@@ -11,7 +11,7 @@ import (
 )
 
 // roster counts a node's consumers of one data group by the link on which each last joined. It
-// tells a new leader when no further claim will come from this node.
+// shows when all of them have joined again.
 type roster struct {
 	mu      sync.Mutex
 	counts  map[*link]int
@@ -37,16 +37,18 @@ func (r *roster) move(from, to *link) {
 	}
 }
 
-// await waits until all consumers have joined a leader, and reports false if ctx ends first.
-func (r *roster) await(ctx context.Context, leader uint64) bool {
+// await waits until no consumer is on a stale link, and reports false if ctx ends first.
+func (r *roster) await(ctx context.Context, stale func(*link) bool) bool {
 	for {
 		r.mu.Lock()
-		pending, emptied := false, r.emptied.Wait()
+		var emptied <-chan struct{}
 		for l := range r.counts {
-			pending = pending || l.leader != leader || l.ctx.Err() != nil
+			if stale(l) {
+				emptied = r.emptied.Wait()
+			}
 		}
 		r.mu.Unlock()
-		if !pending {
+		if emptied == nil {
 			return true
 		}
 		select {
@@ -55,6 +57,11 @@ func (r *roster) await(ctx context.Context, leader uint64) bool {
 			return false
 		}
 	}
+}
+
+// awaitRejoins waits until all consumers have joined a leader, and reports false if ctx ends first.
+func (g *group) awaitRejoins(ctx context.Context, leader uint64) bool {
+	return g.consumers.await(ctx, func(l *link) bool { return l.leader != leader || l.ended() })
 }
 
 // AwaitRejoins waits until the consumers of a process have joined this node's leader of the group
@@ -67,7 +74,7 @@ func (c *Client) AwaitRejoins(ctx context.Context, loc kernel.Location, process 
 	switch {
 	case s == nil:
 	case process == 0:
-		g.roster.await(ctx, s.link.leader)
+		g.awaitRejoins(ctx, s.link.leader)
 	default:
 		node := datagrouppb.NewStreamsClient(c.cfg.Router.At(kernel.Location{Process: process}))
 		// The router retries until there is an answer, or none can come.
@@ -77,7 +84,7 @@ func (c *Client) AwaitRejoins(ctx context.Context, loc kernel.Location, process 
 
 // AwaitRejoins implements datagrouppb.StreamsServer.
 func (s *server) AwaitRejoins(ctx context.Context, req *datagrouppb.AwaitRejoinsRequest) (*kernelpb.Empty, error) {
-	if !s.client.group(kernel.Location{Group: req.DataGroup}).roster.await(ctx, req.Leader) {
+	if !s.client.group(kernel.Location{Group: req.DataGroup}).awaitRejoins(ctx, req.Leader) {
 		return nil, rpc.ErrNotLeader
 	}
 	return &kernelpb.Empty{}, nil

@@ -35,7 +35,7 @@ type server struct {
 
 func newServer(ctx context.Context, g *group, local Leader) *server {
 	s := &server{
-		group: local, client: g.client, router: g.client.cfg.Router, link: newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
+		group: local, client: g.client, router: g.client.cfg.Router, link: g.client.newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
 		appenders: make(map[uint64]*appendServer), consumerServers: make(map[uint64]*consumerServer),
 	}
 	s.admit, s.stopAdmit = context.WithCancel(ctx)

@@ -11,8 +11,8 @@
 // A durable subscription reads from the log through a share group consumer. A transient
 // subscription receives messages from memory.
 //
-// Connections survive the failover of a data group: in-flight deliveries are reacquired on
-// the new leader (subscriber.Holding). Only an unknown outcome closes a connection, after
+// Connections survive the failover of a data group: the kernel reclaims in-flight deliveries
+// at the new leader. Only an unknown outcome closes a connection, after
 // which the client resumes its session. While the node has no lease, a publish blocks the
 // reader (failover.go).
 //

@@ -13,17 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-func offsets(records []kernel.RecordID) (out []int64) {
-	for _, p := range records {
-		out = append(out, p.Offset)
-	}
-	slices.Sort(out)
-	return out
-}
-
-// TestHolding checks that a new leader is asked to reacquire the unacknowledged deliveries
-// except persisted QoS 2 ones, and that records lost to other consumers are not sent.
-func TestHolding(t *testing.T) {
+// TestLostRecordsAreNotSent checks records that went to other consumers at a leader change.
+func TestLostRecordsAreNotSent(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c", SessionExpiry: 600})
 	p.subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 2})
@@ -34,19 +25,10 @@ func TestHolding(t *testing.T) {
 	one.deliver(t, 10, false, rec("a", "1", "mq.qos", "1"), rec("a", "2", "mq.qos", "1"))
 	first := p.wantMessage()
 	p.wantMessage()
-	if got := offsets(one.subscriber.Holding()); !slices.Equal(got, []int64{10, 11}) {
-		t.Errorf("Holding returned unexpected offsets %d", got)
-	}
 	p.send(wire.AppendAck(nil, wire.Puback, wire.V5, first.ID, wire.Success))
 	one.wait(t, "it is settled", func() bool { return len(one.settled) == 1 })
-	if got := offsets(one.subscriber.Holding()); !slices.Equal(got, []int64{11}) {
-		t.Errorf("Holding returned unexpected offsets %d", got)
-	}
 	two.deliver(t, 20, false, rec("b", "3", "mq.qos", "2"), rec("b", "4", "mq.qos", "2"))
 	two.wait(t, "both are to be pinned", func() bool { return len(two.acts) == 2 })
-	if got := two.subscriber.Holding(); len(got) != 0 {
-		t.Errorf("Holding returned %v, want none", got)
-	}
 	two.subscriber.Lost([]kernel.RecordID{{Offset: 20}})
 	two.commit(t, 2)
 	if m := p.wantMessage(); string(m.Payload) != "4" {

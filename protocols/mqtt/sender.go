@@ -357,8 +357,7 @@ func (c *conn) puback(body []byte) error {
 	return nil
 }
 
-// batchAck adds a delivery to the current range or starts a new one. The caller has held
-// mu since it freed the slot, so Holding finds the delivery in one of the two places.
+// batchAck adds a delivery to the current range or starts a new one. The caller holds mu.
 func (s *sender) batchAck(f *subscriber, reject bool, partition int32, offset int64) {
 	if !s.acked.extend(f, reject, partition, offset) {
 		s.flushSettlement()

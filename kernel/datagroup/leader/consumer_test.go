@@ -37,19 +37,6 @@ func TestLaterEpochReplacesConsumer(t *testing.T) {
 	wantCode(t, err, kernel.CodeFenced)
 }
 
-// TestSingleActiveConsumerRejoins checks that the consumer that was active keeps its role after a
-// failover although it rejoins last.
-func TestSingleActiveConsumerRejoins(t *testing.T) {
-	f := newFixture(t)
-	q := f.declare("q", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-single-active-consumer", Value: true}}})
-	q.publish("a")
-	f.failOver(f.revision())
-	f.store.ResumeElections(f.leader.term - 1) // the timer of an earlier term
-	q.consume(kernel.ConsumerOptions{})
-	_, in := q.consume(kernel.ConsumerOptions{WasActive: true})
-	in.want(t, "a")
-}
-
 func TestYieldPausesDelivery(t *testing.T) {
 	f := newFixture(t)
 	q := f.declare("q", kernel.Queue{})

@@ -36,9 +36,10 @@ type fixture struct {
 	fs       vfs.FS
 	kv       *kv.Store
 	discards *kernel.Discards
-	ahead    atomic.Int64 // of the clock
-	lapsed   atomic.Bool  // the leader has no lease
-	alone    bool         // the group has no other replicas
+	ahead    atomic.Int64  // of the clock
+	lapsed   atomic.Bool   // the leader has no lease
+	rejoined chan struct{} // closed when other processes have answered; nil if they answer at once
+	alone    bool          // the group has no other replicas
 
 	stop   func()
 	store  *store.Replica
@@ -107,8 +108,14 @@ func until(t testing.TB, what string, cond func() bool) {
 // peer routes all calls to the node "leader", over conn if that is another node.
 type peer struct{ conn grpc.ClientConnInterface }
 
-func (peer) Locate(kernel.Location) (string, bool) { return "leader", false }
-func (peer) Changed() <-chan struct{}              { return nil }
+func (peer) Locate(l kernel.Location) (string, bool) {
+	if l.Process == otherProcess {
+		return "other", false
+	}
+	return "leader", false
+}
+
+func (peer) Changed() <-chan struct{} { return nil }
 func (p peer) Conn(context.Context, string) (grpc.ClientConnInterface, error) {
 	return p.conn, nil
 }
@@ -121,7 +128,7 @@ func (f *fixture) start(revision uint64) {
 	log, err := wal.Open(f.fs, "/data/wal", wal.Options{FileSize: 16 << 20})
 	must(t, err)
 	f.store, err = store.Open(store.Config{
-		ID: 1, FS: f.fs, Dir: "/data/group", WAL: log.Group(1), KV: f.kv, Shards: 2, Logger: zerolog.Nop(), Discards: f.discards,
+		ID: 1, FS: f.fs, Dir: "/data/group", WAL: log.Group(1), KV: f.kv, Shards: 2, Logger: zerolog.Nop(), Discards: f.discards, AwaitClaims: true,
 		Raft: store.Raft{NodeID: "leader", Bootstrap: []raftgroup.Server{{ID: "leader", Address: "leader"}}},
 	})
 	must(t, err)
@@ -147,11 +154,23 @@ func (f *fixture) start(revision uint64) {
 	f.groups = datagroup.New(datagroup.Config{Router: f.router})
 	f.ops = f.groups.Ops(location)
 	f.host.Start(f.router, f.groups)
+	rejoined := f.rejoined
+	f.host.awaitRejoins = func(ctx context.Context, _ kernel.Location, id kernel.ProcessID) {
+		if rejoined != nil && id != 0 {
+			select {
+			case <-rejoined:
+			case <-ctx.Done():
+			}
+		}
+	}
 	f.host.Lead(1, f.store, f.store.Raft().Term())
 	until(t, "the leader serves", func() (ok bool) {
 		f.leader, ok = f.host.Leader(location)
 		return ok
 	})
+	if rejoined == nil {
+		<-f.leader.claimsEnded
+	}
 	f.stop = func() {
 		f.groups.Close()
 		f.host.Close()
@@ -370,7 +389,6 @@ func (in *inbox) Ended(reason error) {
 	in.ended = reason
 }
 
-func (in *inbox) Holding() []kernel.RecordID     { return nil }
 func (in *inbox) Lost(records []kernel.RecordID) { in.lost = records }
 
 func (in *inbox) want(t testing.TB, want ...string) {

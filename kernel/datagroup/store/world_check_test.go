@@ -47,6 +47,7 @@ func (w *world) settleDown() {
 			if n.alive() {
 				n.life.pull()
 				n.life.g.tick()
+				n.life.endClaims()
 			}
 		}
 		w.net.Advance(100 * time.Millisecond)

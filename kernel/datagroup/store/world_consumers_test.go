@@ -10,13 +10,14 @@ import (
 // disconnect.
 type wmember struct {
 	wconn
-	group *wgroup
-	m     *Consumer
-	sh    *shareGroup
-	auto  bool
-	ended bool
-	held  []wheld
-	term  uint64
+	group  *wgroup
+	m      *Consumer
+	sh     *shareGroup
+	auto   bool
+	ended  bool
+	held   []wheld
+	term   uint64
+	claims []wheld // what it held when it lost its leader
 }
 
 func (w *world) subscribe(g *wgroup, auto bool) *wmember {
@@ -30,6 +31,9 @@ func (s *wmember) at() *wlife { return s.life }
 
 // leave disconnects. The node requeues unacked deliveries if it is still running.
 func (s *wmember) leave() {
+	if len(s.held) > 0 && (s.ended || s.life.gone) {
+		s.claims = s.held
+	}
 	s.ended = true
 	for i := range s.held {
 		s.group.release(s, &s.held[i])
@@ -77,6 +81,7 @@ func (s *wmember) join() bool {
 	}
 	fresh.m, fresh.sh = m, m.share
 	s.w.clients[slices.Index(s.w.clients, client(s))] = fresh
+	fresh.reclaim()
 	m.Credit(2)
 	return true
 }
@@ -108,6 +113,7 @@ func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
 	w.seen.delivered++
 	w.note(int(g.id), int(at.part), int(d.Offset), int(d.Acquired))
 	said := g.said[at]
+	g.checkWithheld(w, sh)
 	w.truth.is(at, numberOf(d.Record))
 	switch {
 	case g.handed[at] > term:

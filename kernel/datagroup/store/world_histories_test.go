@@ -46,7 +46,8 @@ func TestClusterHistories(t *testing.T) {
 func (s *wseen) enough(n int) bool {
 	return s.crashes > 3*n && s.powers > n/10 && s.blackouts > n/3 && s.sleeps > n/2 && s.restored > n && s.installs > n/100 &&
 		s.elections > 2*n && s.truncations > n/10 && s.transfers > n/10 && s.unknown > n/200 && s.confirmed > 10*n && s.accepted > 20*n &&
-		s.late > n/10 && s.pairs > n/2 && s.again > n && s.deadLettered > n && s.bound > n/100 && s.stored > n/2 && s.merges > n/10 && s.turns > n/2 && s.moves > n/2
+		s.late > n/10 && s.pairs > n/2 && s.again > n && s.deadLettered > n && s.bound > n/100 && s.stored > n/2 && s.merges > n/10 && s.turns > n/2 && s.moves > n/2 &&
+		s.reclaimed > n/10
 }
 
 func (s *wseen) add(o *wseen) {
@@ -56,7 +57,7 @@ func (s *wseen) add(o *wseen) {
 		{&s.transfers, &o.transfers}, {&s.unknown, &o.unknown}, {&s.refused, &o.refused}, {&s.confirmed, &o.confirmed},
 		{&s.delivered, &o.delivered}, {&s.accepted, &o.accepted}, {&s.late, &o.late}, {&s.again, &o.again}, {&s.deadLettered, &o.deadLettered},
 		{&s.bound, &o.bound}, {&s.stored, &o.stored}, {&s.rebased, &o.rebased}, {&s.pulled, &o.pulled}, {&s.merges, &o.merges},
-		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs}, {&s.turns, &o.turns}, {&s.moves, &o.moves},
+		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs}, {&s.turns, &o.turns}, {&s.moves, &o.moves}, {&s.reclaimed, &o.reclaimed},
 	} {
 		*p.to += *p.from
 	}
@@ -70,5 +71,6 @@ func TestClusterHistoriesCatch(t *testing.T) {
 		Test:    "TestClusterHistories",
 		Env:     []string{"TRIVIUM_HISTORIES=1000", "TRIVIUM_SEED=1"},
 		Finding: `--- FAIL: TestClusterHistories.*\n.*`,
-	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown", "no-lease", "stale-trims", "local-catalog", "no-fsync")
+	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown", "no-lease", "stale-trims", "local-catalog", "no-fsync",
+		"claims-not-withheld", "claims-end-at-first", "late-claims")
 }

@@ -218,6 +218,7 @@ func (n *wlife) some(k int) {
 	switch {
 	case k < 93:
 		n.g.tick()
+		n.endClaims()
 	case k < 95:
 		if n.delay {
 			n.delay = false

@@ -57,7 +57,7 @@ type client interface {
 type wseen struct {
 	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers  int
 	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, bound, stored int
-	rebased, pulled, merges, checkpoints, pairs, turns, moves                                  int
+	rebased, pulled, merges, checkpoints, pairs, turns, moves, reclaimed                       int
 }
 
 // wnode is a node with its disk; life is its process.
@@ -167,7 +167,7 @@ func (n *wlife) open() error {
 	}
 	cfg := Config{
 		ID: w.keyID + uint32(n.i), FS: n.fault, Dir: "p1", WAL: log.Group(1), KV: w.keys, Boot: w.boots,
-		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters,
+		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters, AwaitClaims: true,
 	}
 	cfg.Raft.NodeID, cfg.Raft.Source = fmt.Sprint(n.i), n
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("no transport in the simulation") }

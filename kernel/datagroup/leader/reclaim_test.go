@@ -1,0 +1,150 @@
+package leader
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// otherProcess runs on another node.
+const otherProcess kernel.ProcessID = 77
+
+// beginClaims replaces the leader with one that waits for otherProcess.
+func (f *fixture) beginClaims() {
+	f.t.Helper()
+	f.apply(catalog.Process{ID: otherProcess, Node: "other"})
+	f.rejoined = make(chan struct{})
+	f.failOver(f.revision())
+}
+
+func (f *fixture) endClaims() {
+	close(f.rejoined)
+	<-f.leader.claimsEnded
+}
+
+// rejoin joins with ample credit, as a consumer of the previous leader.
+func (q queue) rejoin(opt kernel.ConsumerOptions, held ...int64) *inbox {
+	q.f.t.Helper()
+	req := datagroup.JoinRequest{Options: opt, Rejoin: datagroup.NewLeader}
+	for _, offset := range held {
+		req.Held = append(req.Held, kernel.RecordID{Offset: offset})
+	}
+	m, in, err := q.tryJoin(req)
+	must(q.f.t, err)
+	m.Credit(1000)
+	return in
+}
+
+// inFlight declares a queue whose records a and b have been delivered.
+func (f *fixture) inFlight(name string, arguments ...kernel.Argument) queue {
+	q := f.declare(name, kernel.Queue{Arguments: arguments})
+	_, in := q.consume(kernel.ConsumerOptions{})
+	q.publish("a")
+	in.want(f.t, "a")
+	q.publish("b")
+	in.want(f.t, "a", "b")
+	return q
+}
+
+func TestClaimsEndWhenANodeLosesItsLease(t *testing.T) {
+	f := newFixture(t)
+	q := f.inFlight("q")
+	f.beginClaims()
+	q.publish("c")
+	_, in := q.consume(kernel.ConsumerOptions{})
+	q.rejoin(kernel.ConsumerOptions{Priority: -1}, 0)
+	q.wantReady(2)
+	f.apply(catalog.FenceProcess{ID: otherProcess, Fenced: true})
+	in.want(t, "b", "c")
+}
+
+func TestClaimsDelayOnlyQueuesWithUnclaimedRecords(t *testing.T) {
+	f := newFixture(t)
+	claimed, idle := f.inFlight("claimed"), f.declare("idle", kernel.Queue{})
+	idle.publish("c")
+	f.beginClaims()
+	_, in := idle.consume(kernel.ConsumerOptions{})
+	in.want(t, "c")
+	claimed.publish("c")
+	claimed.rejoin(kernel.ConsumerOptions{}, 0, 1).want(t, "c")
+}
+
+func TestClaimsPrecedeLengthLimits(t *testing.T) {
+	f := newFixture(t)
+	q := f.inFlight("q", kernel.Argument{Name: "x-max-length", Value: int64(1)})
+	f.beginClaims()
+	if in := q.rejoin(kernel.ConsumerOptions{}, 0, 1); len(in.lost) > 0 {
+		t.Errorf("lost = %v, want none", in.lost)
+	}
+}
+
+func TestClaimsKeepTheActiveConsumer(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-single-active-consumer", Value: true}}})
+	q.publish("a")
+	f.beginClaims()
+	f.store.EndClaims(f.leader.term - 1)
+	q.rejoin(kernel.ConsumerOptions{Priority: 1})
+	q.wantReady(1)
+	q.rejoin(kernel.ConsumerOptions{WasActive: true}).want(t, "a")
+}
+
+func TestClaimsKeepTheExclusiveConsumer(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	exclusive := kernel.ConsumerOptions{Exclusive: true}
+	q.consume(exclusive)
+	f.beginClaims()
+	f.sync()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := f.leader.Join(ctx, &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name}, &inbox{}); !kernel.Unserved(err) {
+		t.Fatalf("Join of a new consumer = %v, want it to wait", err)
+	}
+	q.rejoin(exclusive)
+	f.endClaims()
+	_, _, err := q.tryJoin(datagroup.JoinRequest{})
+	wantCode(t, err, kernel.CodeAccessRefused)
+}
+
+func TestClaimsAfterThePeriodAreRefused(t *testing.T) {
+	f := newFixture(t)
+	q := f.inFlight("q")
+	f.beginClaims()
+	f.endClaims()
+	_, _, err := q.tryJoin(datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true}, Rejoin: datagroup.NewLeader})
+	wantCode(t, err, kernel.CodeFenced)
+	in := q.rejoin(kernel.ConsumerOptions{}, 0, 1)
+	if len(in.lost) != 2 {
+		t.Errorf("lost = %v, want both records", in.lost)
+	}
+	in.want(t, "a", "b")
+}
+
+func TestExclusiveConsumerReturnsUnlessAnotherHasJoined(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	req := datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true, Tag: "x"}}
+	for range 2 {
+		m, _, err := q.tryJoin(req)
+		must(t, err)
+		m.(datagroup.Abandoner).Abandon()
+		req.Rejoin = datagroup.SameLeader
+	}
+	other, _ := q.consume(kernel.ConsumerOptions{})
+	other.Leave()
+	_, _, err := q.tryJoin(req)
+	wantCode(t, err, kernel.CodeFenced)
+}
+
+func TestMutants(t *testing.T) {
+	slow.Skip(t)
+	mutants.Check(t, mutants.Run{Test: "TestClaims.*", Finding: `--- FAIL: TestClaims.*\n.*`},
+		"nodes-not-awaited", "exclusive-not-reserved", "exclusive-rejoins", "active-not-reserved", "limits-before-claims")
+}

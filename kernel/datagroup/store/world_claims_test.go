@@ -1,0 +1,56 @@
+package store
+
+import "github.com/trivium-mq/trivium/kernel"
+
+// endClaims ends the claim period, as the leader does when all nodes have answered.
+func (n *wlife) endClaims() { n.g.EndClaims(n.g.leading.Load()) }
+
+// unclaimed reports whether an earlier leader has delivered a record that nobody has settled,
+// claimed or rewound since.
+func (g *wgroup) unclaimed(sh *shareGroup, at place) bool {
+	for _, w := range sh.windows {
+		if w.part.ID == at.part {
+			return g.handed[at] < sh.topic.shard.term && g.heldIn[at] == w.Epoch() && !w.Settled(at.offset)
+		}
+	}
+	return false
+}
+
+// checkWithheld checks that a group delivers nothing while a consumer can still claim a record.
+func (g *wgroup) checkWithheld(w *world, sh *shareGroup) {
+	if !sh.topic.shard.claims.open || g.qos2Requests {
+		return
+	}
+	for at := range g.handed {
+		if g.unclaimed(sh, at) {
+			w.failf("group %d delivered a record during the claim period while others are unclaimed", g.id)
+			return
+		}
+	}
+}
+
+// reclaim claims the records that the consumer held at an earlier leader. That must succeed
+// during the claim period, and fail afterwards.
+func (s *wmember) reclaim() {
+	g, shard := s.group, s.m.shard
+	claims := s.claims
+	s.claims = nil
+	for _, at := range claims {
+		shard.call(func() {}) // applies what has committed
+		if s.ended || g.qos2Requests || g.heldIn[at.place] != at.epoch || !g.unclaimed(s.sh, at.place) {
+			continue
+		}
+		open := shard.claims.open
+		if open { // before the call, at whose end delivery may resume
+			g.handed[at.place] = shard.term
+			g.hold(s, at)
+			s.held = append(s.held, at)
+			s.term = shard.term
+			s.w.seen.reclaimed++
+		}
+		id := kernel.RecordID{Partition: s.life.g.partition(at.part).Index, Offset: at.offset}
+		if got := s.m.Reclaim([]kernel.RecordID{id})[0]; got != open {
+			s.w.failf("group %d, partition %d: Reclaim(%d) = %v while the claim period is open = %v", g.id, at.part, at.offset, got, open)
+		}
+	}
+}
