@@ -157,7 +157,7 @@ type holder struct {
 	token      int64         // 0: none
 }
 
-// errCancelled reports a basic.cancel from the broker, as sent on failover.
+// errCancelled reports a basic.cancel from the broker, as sent when the node was cut off.
 var errCancelled = errors.New("the consumer was cancelled")
 
 // gone notes, once, that the lock is lost.

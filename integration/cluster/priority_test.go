@@ -51,14 +51,7 @@ func TestSchedulingSurvivesFailover(t *testing.T) {
 	_, err := a.c.NextLeader(leader, recoveryTimeout)
 	harness.Must(t, err)
 	harness.Must(t, activeChannel.Ack(1, false)) // frees the prefetch; the old leader delivered it
-	d := harness.Receive(t, active)
-	if string(d.Body) == "a" { // redelivered
-		harness.Must(t, d.Ack(false))
-		d = harness.Receive(t, active)
-	}
-	if string(d.Body) != "b" {
-		t.Fatalf("the active consumer got %q after the failover, want %q", d.Body, "b")
-	}
+	want(active, "b", false)
 	harness.Must(t, activeChannel.Close())
 	harness.Must(t, want(standby, "b", true).Ack(false))
 	want(standby, "c", false)

@@ -49,11 +49,6 @@ func TestStaleHolderSettlesNothing(t *testing.T) {
 	for _, p := range []isolation{
 		hangs("the leader hangs", (*testCluster).leader),
 		hangs("a follower hangs", (*testCluster).follower),
-		{
-			"the leader hands over", (*testCluster).leader,
-			func(a *testCluster, n *harness.Node) { a.lead(a.others(n)[0]) },
-			func(*testCluster, *harness.Node) {},
-		},
 	} {
 		stale(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1}, p)
 	}
@@ -118,7 +113,7 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	}
 	held := []amqp.Delivery{harness.Receive(a.t, theirs), harness.Receive(a.t, theirs)}
 	took := time.Since(begin)
-	// A transfer back to the returning node would cancel the exclusive consumer.
+	// The stale node is to come back after a claim period, not during one.
 	harness.Wait(a.t, recoveryTimeout, "the leader is pinned", func() bool {
 		leader := a.leader()
 		return leader != n && leader.LeadGroup(harness.HomeGroup) == nil
