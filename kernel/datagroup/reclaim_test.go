@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 // that SyncAcks has not committed.
 type modelQueue struct {
 	records []kernel.Delivery
+	syncs   atomic.Int64 // calls of SyncAcks
 
 	mu        sync.Mutex
 	committed map[int64]bool
@@ -46,6 +48,7 @@ func (q *modelQueue) newTerm(context.Context) Leader {
 }
 
 func (t *modelTerm) SyncAcks(context.Context) error {
+	t.syncs.Add(1)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.term != t || t.stalled {
@@ -60,9 +63,6 @@ func (t *modelTerm) available(offset int64) bool {
 }
 
 func (t *modelTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
-	if req.Rejoin != FirstJoin {
-		time.Sleep(time.Millisecond) // longer than the question whether all have joined
-	}
 	m := &modelConsumer{term: t, auto: req.Options.AutoSettle && !req.Remote}
 	var lost []kernel.RecordID
 	t.locked(func() {
@@ -125,6 +125,13 @@ type worker struct {
 	Consumer
 	auto, stopped bool
 	held          []int64
+}
+
+func (w *worker) unconfirmed() bool {
+	m := w.Consumer.(*consumer)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.ledger.unconfirmed) > 0
 }
 
 // TestReclaimHistories checks that no record is delivered again that a consumer holds or has
@@ -218,7 +225,11 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 		for range 50 {
 			act(true)
 		}
-		time.Sleep(time.Duration(rng.IntN(3)) * c.nodes[0].confirmWait)
+		if syncs := q.syncs.Load() + 6; rng.IntN(3) > 0 {
+			eventually(t, "the nodes have tried to confirm their acks", func() bool {
+				return q.syncs.Load() >= syncs || !slices.ContainsFunc(workers, (*worker).unconfirmed)
+			})
+		}
 		c.depose(group1)
 		q.locked(func() { q.term = nil })
 		for _, w := range workers {
