@@ -26,6 +26,7 @@ const (
 type ClusterNode struct {
 	Name      string
 	Address   string // cluster listener address
+	Zone      string // empty if the node has none
 	State     NodeState
 	Draining  bool
 	Low       bool // low on disk space
@@ -34,6 +35,9 @@ type ClusterNode struct {
 	Listeners map[string]string // client addresses by listener name
 	Replicas  []ClusterReplica  // of the catalog and the data groups on this node
 	Removal   *NodeRemoval      // nil unless the node is being removed
+
+	// Mismatches describes each setting in which the node disagrees with the cluster.
+	Mismatches []string
 }
 
 // NodeRemoval is the progress of a node's removal.
@@ -80,6 +84,12 @@ func (g *ClusterGroup) Serves() bool { return g.Group == 0 || g.Ready }
 // Survives reports whether a majority of the voters would be caught up if one more of those that
 // are caught up stopped.
 func (g *ClusterGroup) Survives() bool { return 2*(len(g.Voters)-len(g.Lagging)-1) > len(g.Voters) }
+
+// GroupRecovery describes the replica from which a data group continues after a loss of quorum.
+type GroupRecovery struct {
+	Node  string // node ID
+	Index uint64 // last index of its log
+}
 
 // ReplicaChecksum is a checksum of replicated state. Replicas at the same index have
 // equal checksums.

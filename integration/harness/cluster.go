@@ -33,8 +33,11 @@ type ClusterConfig struct {
 	// DataGroups sets cluster.data_groups; 0 means one per node. With 1, Cluster.Leader
 	// leads every queue, topic and session.
 	DataGroups int
-	Args       []string // extra arguments for every node
-	Binary     string   // initial binary; empty selects the default
+	// Seeded starts all nodes together, each with the full list of seeds.
+	Seeded bool
+	Zones  []string // node.zone of the first nodes
+	Args   []string // extra arguments for every node
+	Binary string   // initial binary; empty selects the default
 }
 
 // Cluster is a cluster with one process per node.
@@ -53,12 +56,13 @@ type Cluster struct {
 type Node struct {
 	Addresses
 	ID        int
-	Peers     string // cluster listener, host:port
-	Dir       string // data directory
-	Removed   bool   // permanently removed from the cluster
-	Bootstrap bool   // omit --join from the next Run on
-	Binary    string // binary for the next Run
-	Logs      string // log file, appended to across restarts
+	Peers     string   // cluster listener, host:port
+	Dir       string   // data directory
+	Removed   bool     // permanently removed from the cluster
+	Bootstrap bool     // omit --join from the next Run on
+	Binary    string   // binary for the next Run
+	Args      []string // extra arguments for the next Run
+	Logs      string   // log file, appended to across restarts
 
 	cluster *Cluster
 	paused  atomic.Bool
@@ -96,15 +100,20 @@ func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 		c.add()
 	}
 	t.Cleanup(c.end)
+	if config.Seeded {
+		Must(t, c.RunAll(c.Nodes...))
+		return c
+	}
 	Must(t, c.Nodes[0].Run()) // bootstraps the cluster
 	Must(t, c.each(c.Nodes[1:], (*Node).Run))
 	return c
 }
 
-// Add starts a new node and joins it to the cluster.
-func (c *Cluster) Add() *Node {
+// Add starts a new node and joins it to the cluster. args become its Args.
+func (c *Cluster) Add(args ...string) *Node {
 	c.t.Helper()
 	n := c.add()
+	n.Args = append(n.Args, args...)
 	Must(c.t, n.Run())
 	return n
 }
@@ -122,6 +131,9 @@ func (c *Cluster) Duplicate(n *Node) *Node {
 func (c *Cluster) add() *Node {
 	n := &Node{ID: len(c.Nodes) + 1, Dir: c.t.TempDir(), Binary: c.binary, cluster: c}
 	n.Logs = filepath.Join(c.logs(), fmt.Sprintf("node-%d.log", n.ID))
+	if n.ID <= len(c.config.Zones) {
+		n.Args = []string{"--node-zone", c.config.Zones[n.ID-1]}
+	}
 	Must(c.t, n.assignAddresses())
 	c.Nodes = append(c.Nodes, n)
 	return n
@@ -165,7 +177,7 @@ func (n *Node) Run() error {
 		argv = append(argv, "--node-id", strconv.Itoa(n.ID))
 	}
 	argv = append(argv, n.peerArguments()...)
-	argv = append(append([]string{n.Binary}, argv...), n.cluster.config.Args...)
+	argv = slices.Concat([]string{n.Binary}, argv, n.cluster.config.Args, n.Args)
 	if n.cluster.Net != nil {
 		argv = n.cluster.Net.Command(n.ID, argv...)
 	}
@@ -216,7 +228,7 @@ func (n *Node) peerArguments() (argv []string) {
 	}
 	var seeds []string
 	for _, other := range n.cluster.Nodes {
-		if other != n && other.began.Load() && !other.Removed {
+		if (n.cluster.config.Seeded || other != n && other.began.Load()) && !other.Removed {
 			seeds = append(seeds, other.Peers)
 		}
 	}

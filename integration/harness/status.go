@@ -41,6 +41,7 @@ type StatusGroup struct {
 // StatusNode is one node, as another one sees it.
 type StatusNode struct {
 	Name     string `json:"name"`
+	Zone     string `json:"zone"`
 	State    string `json:"state"`
 	Draining bool   `json:"draining"`
 	Low      bool   `json:"disk_low"`

@@ -17,7 +17,7 @@ var knownDifferences = []difference{
 	differs(`.*ErrorMessage = .*`, "error messages are free text"),
 	differs(`ApiVersions/.*: (ApiKeys\[\d+\]( = <absent>|\.M..Version =)|\w+Features).*`, "the supported APIs and features are those of docs/reference/kafka.md"),
 	differs(`ApiVersions/invalid software name: (ErrorCode = 0|ApiKeys).*`, "the client's software name is not used, so it is not validated"),
-	differs(`.*Brokers\[\].Rack = null, .*`, "nodes have no rack"),
+	differs(`.*Brokers\[\].Rack = null, .*`, "a node without node.zone has no rack"),
 	differs(`(DescribeCluster|Metadata)/.*: (Cluster)?AuthorizedOperations = 5376, kfake 8184`, "the cluster can be described, but not altered"),
 	differs(`DescribeLogDirs/.*: Dirs\[\]\.(Dir = "/.+"|(Total|Usable)Bytes = [1-9]\d*), .*`, "kfake has no disk"),
 	differs(`FindCoordinator/group: NodeID = 0, kfake <node>`, "the field is not sent from v4, and kfake's node ID is its zero value"),

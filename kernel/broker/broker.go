@@ -110,6 +110,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
+	b.cfg.Cluster.Heartbeat = b.Node.Heartbeat()
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.startServices()
 	b.Node.Start()

@@ -22,6 +22,7 @@ var (
 	descLagging         = newDesc("raft_voters_lagging", "Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
 	descLag             = newDesc("replica_lag_entries", "Committed log entries that this replica has yet to apply.", "data_group")
 	descMissing         = newDesc("replica_missing_bytes", "Segment bytes that this replica has yet to fetch.", "data_group")
+	descMismatches      = newDesc("cluster_settings_mismatches", "Settings in which this node disagrees with the cluster.")
 	descLeads           = newDesc("raft_leader", "1 while this node leads the group.", "data_group")
 	descTerm            = newDesc("raft_term", "Term of the group.", "data_group")
 	descCommitAt        = newDesc("raft_commit_index", "Raft commit index of the group.", "data_group")
@@ -49,7 +50,7 @@ func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descMembers, descRelayed, descLeaving, descQuorum, descLagging, descLag, descMissing,
 		descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
-		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
+		descMismatches, descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
 	}
 	if t := c.n.cfg.Traffic; t != nil {
@@ -76,6 +77,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	free, _ := n.disk()
 	gauge(descDiskFree, float64(free))
 	if n.Cluster != nil {
+		gauge(descMismatches, float64(len(n.Cluster.Mismatches())))
 		if until, ok := n.Cluster.CertificateExpiry(); ok {
 			gauge(descExpiry, float64(until.Unix()))
 		}

@@ -83,6 +83,14 @@ type Cluster struct {
 	// Rejoin makes a member with a corrupt log or checkpoint rejoin as a new node instead
 	// of refusing to start.
 	Rejoin bool
+	// Zone names the node's failure domain; it may be empty.
+	Zone string
+	// Defaulted and Compared are those of cluster.Config.
+	Defaulted []string
+	Compared  map[string]string
+
+	// The remaining settings apply only while the node is the only member; see cluster.Config.Settings.
+
 	// Heartbeat is how long followers wait for the leader before an election; 0 means 1 s.
 	Heartbeat time.Duration
 	// DataGroups is the number of data groups; 0 means one per node.

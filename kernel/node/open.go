@@ -56,7 +56,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	}
 	unit := datadir.LogUnit(fsys, dir)
 	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
-	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.cfg.Cluster.Heartbeat}); err != nil {
+	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.Heartbeat()}); err != nil {
 		return err
 	}
 	n.walRef.Store(n.WAL)
@@ -71,7 +71,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	n.Catalog, err = metasvc.Open(metasvc.Config{
 		WAL: n.WAL, FS: fsys, Dir: path.Join(dir, datadir.CatalogDir), NodeID: n.ID(), Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
 		Transport: n.transport(metasvc.CatalogGroup), Timing: n.timing(),
-		OnApply: n.cfg.OnCatalog, OnLead: func(l raftgroup.Leadership) { n.leaders.SetLocal(metasvc.CatalogGroup, l) }, OnFailure: n.Fail, Logger: n.log,
+		OnApply: n.onCatalog, OnLead: func(l raftgroup.Leadership) { n.leaders.SetLocal(metasvc.CatalogGroup, l) }, OnFailure: n.Fail, Logger: n.log,
 	})
 	if err != nil {
 		return err

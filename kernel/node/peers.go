@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -112,7 +113,8 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity: cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
-		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat,
+		Settings:  catalog.Settings{DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat},
+		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone,
 		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
@@ -171,6 +173,7 @@ func (n *Node) attach(groups []cluster.Replica) {
 	first := cluster.Replica{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), FullyReplicated: n.Catalog.Raft().MayVote, Barrier: n.catalogBarrier}
 	n.Cluster.Attach(cluster.Replicas{
 		Catalog: n.Catalog, Groups: append([]cluster.Replica{first}, groups...), WAL: n.WAL, Open: n.openReplica, Drop: n.dropReplica,
+		StartEpoch: n.startEpoch,
 	})
 }
 
@@ -180,7 +183,7 @@ func (n *Node) transport(group uint32) func() (raft.Transport, error) {
 	if n.Cluster == nil {
 		return nil
 	}
-	return func() (raft.Transport, error) { return n.Cluster.Transport(group) }
+	return func() (raft.Transport, error) { return n.Cluster.Transport(group, raftgroup.Epoch(n.WAL.Group(group))) }
 }
 
 // source is where the data group gets segments that this node lacks.
@@ -192,7 +195,27 @@ func (n *Node) source() store.Source {
 }
 
 func (n *Node) timing() raftgroup.Timing {
-	return raftgroup.Timing{Heartbeat: n.cfg.Cluster.Heartbeat, Lease: n.cfg.Cluster.Heartbeat * 4 / 5}
+	return raftgroup.Timing{Heartbeat: n.Heartbeat(), Lease: n.Heartbeat() * 4 / 5}
+}
+
+// Heartbeat returns the cluster.heartbeat that this process runs with, which is the cluster's and
+// may differ from Config's.
+func (n *Node) Heartbeat() time.Duration {
+	if n.Cluster == nil {
+		return n.cfg.Cluster.Heartbeat
+	}
+	return n.Cluster.Heartbeat()
+}
+
+// onCatalog implements metasvc.Config.OnApply. Stale replicas are fenced first, so that they
+// confirm nothing once the broker has caught up.
+func (n *Node) onCatalog(before, after *catalog.State, changes []catalog.Op) {
+	if n.Cluster != nil {
+		n.Cluster.FenceStale(after)
+	}
+	if n.cfg.OnCatalog != nil {
+		n.cfg.OnCatalog(before, after, changes)
+	}
 }
 
 // barrier returns a log index that covers everything confirmed before the call,

@@ -71,6 +71,11 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) 
 	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
 		return nil, err
 	}
+	if g, ok := n.Catalog.State().DataGroup(id); ok {
+		if err := datadir.AdoptEpoch(n.fs, n.cfg.DataDir, n.WAL.Group(id), g.Epoch); err != nil {
+			return nil, err
+		}
+	}
 	var replica *store.Replica
 	opened := make(chan struct{})
 	defer close(opened)
@@ -116,17 +121,22 @@ func (n *Node) setReplica(id uint32, store *store.Replica) {
 }
 
 // dropReplica implements cluster.Replicas.Drop.
-func (n *Node) dropReplica(id uint32, term, index uint64) error {
-	if err := datadir.DropGroup(n.fs, n.cfg.DataDir, n.WAL.Group(id), term, index); err != nil {
+func (n *Node) dropReplica(id, epoch uint32, term, index uint64) error {
+	if err := datadir.DropGroup(n.fs, n.cfg.DataDir, n.WAL.Group(id), epoch, term, index); err != nil {
 		return err
 	}
 	return store.ClearKV(n.kv, id)
 }
 
+// startEpoch implements cluster.Replicas.StartEpoch.
+func (n *Node) startEpoch(id, epoch uint32) error {
+	return datadir.StartEpoch(n.fs, n.cfg.DataDir, n.WAL.Group(id), n.ID(), epoch)
+}
+
 // clusterGroup describes a replica to the cluster.
 func (n *Node) clusterGroup(r Replica) *cluster.Replica {
 	return &cluster.Replica{
-		ID: r.ID, Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
+		ID: r.ID, Epoch: raftgroup.Epoch(n.WAL.Group(r.ID)), Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
 		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
 		MissingBytes:    r.Store.MissingBytes,
 		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },

@@ -79,6 +79,8 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_EndProcess{EndProcess: uint32(op.ID)}
 	case PutDataGroup:
 		m.Op = &pb.Op_PutDataGroup{PutDataGroup: encodeDataGroup(&op.Group)}
+	case PutSettings:
+		m.Op = &pb.Op_PutSettings{PutSettings: encodeSettings(&op.Settings)}
 	case putRemoved:
 		m.Op = &pb.Op_RemovedNode{RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number}}
 	case Process:
@@ -154,6 +156,8 @@ func decodeOp(m *pb.Op) Op {
 		return EndProcess{kernel.ProcessID(m.EndProcess)}
 	case *pb.Op_PutDataGroup:
 		return PutDataGroup{decodeDataGroup(m.PutDataGroup)}
+	case *pb.Op_PutSettings:
+		return PutSettings{decodeSettings(m.PutSettings)}
 	case *pb.Op_RemovedNode:
 		return putRemoved{RemovedNode{string(m.RemovedNode.Id), string(m.RemovedNode.Raft), m.RemovedNode.Number}}
 	case *pb.Op_Process:
@@ -407,7 +411,7 @@ func decodePolicy(m *pb.Policy) kernel.Policy {
 
 func encodeNode(v *Node) *pb.Node {
 	return &pb.Node{
-		Id: []byte(v.ID), Raft: []byte(v.Raft), Incarnation: []byte(v.Incarnation), Address: []byte(v.Address),
+		Id: []byte(v.ID), Raft: []byte(v.Raft), Incarnation: []byte(v.Incarnation), Address: []byte(v.Address), Zone: []byte(v.Zone),
 		Listeners: convert(v.Listeners, encodeListener), Version: []byte(v.Version), Draining: v.Draining,
 		Leaving: v.Leaving,
 	}
@@ -415,7 +419,7 @@ func encodeNode(v *Node) *pb.Node {
 
 func decodeNode(m *pb.Node) Node {
 	return Node{
-		ID: string(m.Id), Raft: string(m.Raft), Incarnation: string(m.Incarnation), Address: string(m.Address),
+		ID: string(m.Id), Raft: string(m.Raft), Incarnation: string(m.Incarnation), Address: string(m.Address), Zone: string(m.Zone),
 		Listeners: convert(m.Listeners, decodeListener), Version: string(m.Version), Draining: m.Draining,
 		Leaving: m.Leaving,
 	}
@@ -436,12 +440,26 @@ func decodeListener(m *pb.Listener) Listener {
 func encodeDataGroup(v *DataGroup) *pb.DataGroup {
 	return &pb.DataGroup{
 		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready, Pinned: v.Pinned,
+		Epoch: v.Epoch, Survivor: []byte(v.Survivor),
 	}
 }
 
 func decodeDataGroup(m *pb.DataGroup) DataGroup {
 	return DataGroup{
 		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready, Pinned: m.Pinned,
+		Epoch: m.Epoch, Survivor: string(m.Survivor),
+	}
+}
+
+func encodeSettings(v *Settings) *pb.Settings {
+	return &pb.Settings{
+		DataGroups: uint32(v.DataGroups), ReplicationFactor: uint32(v.ReplicationFactor), ReplaceAfter: int64(v.ReplaceAfter), Heartbeat: int64(v.Heartbeat),
+	}
+}
+
+func decodeSettings(m *pb.Settings) Settings {
+	return Settings{
+		DataGroups: int(m.DataGroups), ReplicationFactor: int(m.ReplicationFactor), ReplaceAfter: time.Duration(m.ReplaceAfter), Heartbeat: time.Duration(m.Heartbeat),
 	}
 }
 

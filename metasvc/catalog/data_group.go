@@ -17,22 +17,36 @@ type DataGroup struct {
 	Bootstrap string   // Raft ID of the node that creates the group
 	Ready     bool     // topics may be placed on it
 	Pinned    bool     // an administrator chose the preferred leader
+
+	// Epoch counts the recoveries from a loss of quorum. Replicas of earlier epochs are stale: their
+	// logs may have diverged. Survivor is the Raft ID of the replica from which the epoch continues.
+	Epoch    uint32
+	Survivor string
 }
 
 // PutDataGroup creates or replaces a data group. Data groups are never removed. It fails with
 // CodePrecondition if the change can only stem from an outdated state: a group is bootstrapped
-// by one node, stays Ready, and stays abandoned once it has no replicas before it is Ready.
+// by one node, stays Ready, never returns to an earlier epoch, and stays abandoned once it has no
+// replicas before it is Ready.
 type PutDataGroup struct{ Group DataGroup }
 
 func (op PutDataGroup) apply(s *State, res *Result) error {
 	g := op.Group
 	old, ok := s.dataGroups.Get(numberKey(g.ID))
-	if ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || old.Ready && !g.Ready || len(old.Replicas) == 0 && len(g.Replicas) > 0) {
+	if ok && old.Epoch > g.Epoch || ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || old.Ready && !g.Ready || len(old.Replicas) == 0 && len(g.Replicas) > 0) {
 		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d has changed", g.ID)
 	}
 	g.Replicas = slices.Clone(g.Replicas)
 	s.dataGroups = s.dataGroups.Put(numberKey(g.ID), &g)
 	return res.changed(op)
+}
+
+func (s *State) resetEpochs() {
+	s.dataGroups.Each(func(old *DataGroup) {
+		g := *old
+		g.Epoch, g.Survivor = 0, ""
+		s.dataGroups = s.dataGroups.Put(numberKey(g.ID), &g)
+	})
 }
 
 // DataGroup returns a data group by ID.

@@ -35,6 +35,9 @@ func (s *State) Write(w io.Writer) error {
 	}
 	put := func(op Op) { putCreated(op, 0) }
 	write(&pb.SnapshotHeader{Revision: s.revision, NextProducer: s.producers, LastProcess: uint32(s.lastProcess)})
+	if s.settings != nil {
+		put(PutSettings{*s.settings})
+	}
 	// Each object follows those that it refers to.
 	s.Nodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })

@@ -74,6 +74,8 @@ type State struct {
 
 	policies pmap.Map[*kernel.Policy] // by tenant, sort, name
 
+	settings *Settings
+
 	nodes   pmap.Map[*Node]        // by id
 	removed pmap.Map[*RemovedNode] // by Raft ID
 

@@ -207,6 +207,7 @@ type Op struct {
 	//	*Op_FenceProcess
 	//	*Op_EndProcess
 	//	*Op_PutDataGroup
+	//	*Op_PutSettings
 	//	*Op_RemovedNode
 	//	*Op_Process
 	//	*Op_End
@@ -533,6 +534,15 @@ func (x *Op) GetPutDataGroup() *DataGroup {
 	return nil
 }
 
+func (x *Op) GetPutSettings() *Settings {
+	if x != nil {
+		if x, ok := x.Op.(*Op_PutSettings); ok {
+			return x.PutSettings
+		}
+	}
+	return nil
+}
+
 func (x *Op) GetRemovedNode() *RemovedNode {
 	if x != nil {
 		if x, ok := x.Op.(*Op_RemovedNode); ok {
@@ -695,6 +705,10 @@ type Op_PutDataGroup struct {
 	PutDataGroup *DataGroup `protobuf:"bytes,47,opt,name=put_data_group,json=putDataGroup,proto3,oneof"`
 }
 
+type Op_PutSettings struct {
+	PutSettings *Settings `protobuf:"bytes,52,opt,name=put_settings,json=putSettings,proto3,oneof"`
+}
+
 type Op_RemovedNode struct {
 	// Only in snapshots.
 	RemovedNode *RemovedNode `protobuf:"bytes,60,opt,name=removed_node,json=removedNode,proto3,oneof"`
@@ -769,6 +783,8 @@ func (*Op_FenceProcess) isOp_Op() {}
 func (*Op_EndProcess) isOp_Op() {}
 
 func (*Op_PutDataGroup) isOp_Op() {}
+
+func (*Op_PutSettings) isOp_Op() {}
 
 func (*Op_RemovedNode) isOp_Op() {}
 
@@ -2325,6 +2341,7 @@ type Node struct {
 	Address       []byte                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
 	Listeners     []*Listener            `protobuf:"bytes,5,rep,name=listeners,proto3" json:"listeners,omitempty"`
 	Version       []byte                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	Zone          []byte                 `protobuf:"bytes,12,opt,name=zone,proto3" json:"zone,omitempty"`
 	Draining      bool                   `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
 	Leaving       bool                   `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2399,6 +2416,13 @@ func (x *Node) GetListeners() []*Listener {
 func (x *Node) GetVersion() []byte {
 	if x != nil {
 		return x.Version
+	}
+	return nil
+}
+
+func (x *Node) GetZone() []byte {
+	if x != nil {
+		return x.Zone
 	}
 	return nil
 }
@@ -2596,6 +2620,8 @@ type DataGroup struct {
 	Bootstrap     []byte                 `protobuf:"bytes,3,opt,name=bootstrap,proto3" json:"bootstrap,omitempty"`
 	Ready         bool                   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
 	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Survivor      []byte                 `protobuf:"bytes,7,opt,name=survivor,proto3" json:"survivor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2665,6 +2691,88 @@ func (x *DataGroup) GetPinned() bool {
 	return false
 }
 
+func (x *DataGroup) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *DataGroup) GetSurvivor() []byte {
+	if x != nil {
+		return x.Survivor
+	}
+	return nil
+}
+
+type Settings struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	DataGroups        uint32                 `protobuf:"varint,1,opt,name=data_groups,json=dataGroups,proto3" json:"data_groups,omitempty"`
+	ReplicationFactor uint32                 `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
+	ReplaceAfter      int64                  `protobuf:"varint,3,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"` // nanoseconds
+	Heartbeat         int64                  `protobuf:"varint,4,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                           // nanoseconds
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Settings) Reset() {
+	*x = Settings{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Settings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Settings) ProtoMessage() {}
+
+func (x *Settings) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Settings.ProtoReflect.Descriptor instead.
+func (*Settings) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Settings) GetDataGroups() uint32 {
+	if x != nil {
+		return x.DataGroups
+	}
+	return 0
+}
+
+func (x *Settings) GetReplicationFactor() uint32 {
+	if x != nil {
+		return x.ReplicationFactor
+	}
+	return 0
+}
+
+func (x *Settings) GetReplaceAfter() int64 {
+	if x != nil {
+		return x.ReplaceAfter
+	}
+	return 0
+}
+
+func (x *Settings) GetHeartbeat() int64 {
+	if x != nil {
+		return x.Heartbeat
+	}
+	return 0
+}
+
 var File_metasvc_catalogpb_catalog_proto protoreflect.FileDescriptor
 
 const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
@@ -2682,7 +2790,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x0eSnapshotHeader\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rnext_producer\x18\x02 \x01(\x03R\fnextProducer\x12!\n" +
-	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\x8d\x0f\n" +
+	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\xcd\x0f\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -2727,7 +2835,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\rfence_process\x187 \x01(\v2\x18.trivium.catalog.ProcessH\x00R\ffenceProcess\x12!\n" +
 	"\vend_process\x18. \x01(\rH\x00R\n" +
 	"endProcess\x12B\n" +
-	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12A\n" +
+	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12>\n" +
+	"\fput_settings\x184 \x01(\v2\x19.trivium.catalog.SettingsH\x00R\vputSettings\x12A\n" +
 	"\fremoved_node\x18< \x01(\v2\x1c.trivium.catalog.RemovedNodeH\x00R\vremovedNode\x124\n" +
 	"\aprocess\x18= \x01(\v2\x18.trivium.catalog.ProcessH\x00R\aprocess\x12)\n" +
 	"\x03end\x18> \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x03end\x12\x18\n" +
@@ -2880,14 +2989,15 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\n" +
 	"definition\x18\a \x03(\v2\x19.trivium.catalog.ArgumentR\n" +
 	"definition\x12\x16\n" +
-	"\x06author\x18\b \x01(\fR\x06author\"\xef\x01\n" +
+	"\x06author\x18\b \x01(\fR\x06author\"\x83\x02\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\fR\vincarnation\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\fR\aaddress\x127\n" +
 	"\tlisteners\x18\x05 \x03(\v2\x19.trivium.catalog.ListenerR\tlisteners\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\fR\aversion\x12\x1a\n" +
+	"\aversion\x18\x06 \x01(\fR\aversion\x12\x12\n" +
+	"\x04zone\x18\f \x01(\fR\x04zone\x12\x1a\n" +
 	"\bdraining\x18\a \x01(\bR\bdraining\x12\x18\n" +
 	"\aleaving\x18\b \x01(\bR\aleaving\"8\n" +
 	"\bListener\x12\x12\n" +
@@ -2900,13 +3010,21 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
-	"\x06fenced\x18\x03 \x01(\bR\x06fenced\"\x83\x01\n" +
+	"\x06fenced\x18\x03 \x01(\bR\x06fenced\"\xb5\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +
 	"\tbootstrap\x18\x03 \x01(\fR\tbootstrap\x12\x14\n" +
 	"\x05ready\x18\x04 \x01(\bR\x05ready\x12\x16\n" +
-	"\x06pinned\x18\x05 \x01(\bR\x06pinnedB1Z/github.com/trivium-mq/trivium/metasvc/catalogpbb\x06proto3"
+	"\x06pinned\x18\x05 \x01(\bR\x06pinned\x12\x14\n" +
+	"\x05epoch\x18\x06 \x01(\rR\x05epoch\x12\x1a\n" +
+	"\bsurvivor\x18\a \x01(\fR\bsurvivor\"\x9d\x01\n" +
+	"\bSettings\x12\x1f\n" +
+	"\vdata_groups\x18\x01 \x01(\rR\n" +
+	"dataGroups\x12-\n" +
+	"\x12replication_factor\x18\x02 \x01(\rR\x11replicationFactor\x12#\n" +
+	"\rreplace_after\x18\x03 \x01(\x03R\freplaceAfter\x12\x1c\n" +
+	"\theartbeat\x18\x04 \x01(\x03R\theartbeatB1Z/github.com/trivium-mq/trivium/metasvc/catalogpbb\x06proto3"
 
 var (
 	file_metasvc_catalogpb_catalog_proto_rawDescOnce sync.Once
@@ -2920,7 +3038,7 @@ func file_metasvc_catalogpb_catalog_proto_rawDescGZIP() []byte {
 	return file_metasvc_catalogpb_catalog_proto_rawDescData
 }
 
-var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: trivium.catalog.Command
 	(*SnapshotHeader)(nil),             // 1: trivium.catalog.SnapshotHeader
@@ -2947,9 +3065,10 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*RemovedNode)(nil),                // 22: trivium.catalog.RemovedNode
 	(*Process)(nil),                    // 23: trivium.catalog.Process
 	(*DataGroup)(nil),                  // 24: trivium.catalog.DataGroup
-	(*kernelpb.Empty)(nil),             // 25: trivium.kernel.Empty
-	(*kernelpb.ShareGroupAddress)(nil), // 26: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Position)(nil),          // 27: trivium.kernel.Position
+	(*Settings)(nil),                   // 25: trivium.catalog.Settings
+	(*kernelpb.Empty)(nil),             // 26: trivium.kernel.Empty
+	(*kernelpb.ShareGroupAddress)(nil), // 27: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Position)(nil),          // 28: trivium.kernel.Position
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	2,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -2974,32 +3093,33 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	20, // 19: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
 	20, // 20: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
 	20, // 21: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
-	25, // 22: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
+	26, // 22: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
 	23, // 23: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
 	24, // 24: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	22, // 25: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	23, // 26: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	25, // 27: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
-	4,  // 28: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
-	4,  // 29: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	8,  // 30: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	13, // 31: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	9,  // 32: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	4,  // 33: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	26, // 34: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	27, // 35: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	9,  // 36: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	11, // 37: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	14, // 38: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	17, // 39: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	14, // 40: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	4,  // 41: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	21, // 42: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	43, // [43:43] is the sub-list for method output_type
-	43, // [43:43] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	25, // 25: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
+	22, // 26: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	23, // 27: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	26, // 28: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	4,  // 29: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
+	4,  // 30: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
+	8,  // 31: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	13, // 32: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	9,  // 33: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	4,  // 34: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	27, // 35: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	28, // 36: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	9,  // 37: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	11, // 38: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	14, // 39: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	17, // 40: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	14, // 41: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	4,  // 42: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	21, // 43: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -3039,6 +3159,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_FenceProcess)(nil),
 		(*Op_EndProcess)(nil),
 		(*Op_PutDataGroup)(nil),
+		(*Op_PutSettings)(nil),
 		(*Op_RemovedNode)(nil),
 		(*Op_Process)(nil),
 		(*Op_End)(nil),
@@ -3058,7 +3179,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_catalogpb_catalog_proto_rawDesc), len(file_metasvc_catalogpb_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

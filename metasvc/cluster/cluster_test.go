@@ -18,6 +18,7 @@ import (
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
@@ -117,7 +118,7 @@ func start(t *testing.T, d *dir, address string, seeds ...string) (*member, erro
 	m := &member{t: t, dir: d, listener: l, fsm: &countingFSM{}, refused: make(chan *Refusal, 1)}
 	m.node, err = Open(Config{
 		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Listeners: map[string]string{"kafka": "k" + d.identity.Node},
-		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, DataGroups: 1, Leaders: &m.leaders, Low: d.low.Load, Slow: d.slow.Load,
+		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, Settings: catalog.Settings{DataGroups: 1}, Leaders: &m.leaders, Low: d.low.Load, Slow: d.slow.Load,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -168,7 +169,7 @@ func (m *member) open() {
 	}
 	timing := raftgroup.Timing{Heartbeat: 300 * time.Millisecond, Lease: 250 * time.Millisecond, Commit: 20 * time.Millisecond}
 	m.catalog, err = metasvc.Open(metasvc.Config{WAL: m.wal, FS: d.disk, Dir: "catalog", NodeID: d.identity.Raft, Bootstrap: bootstrap,
-		Transport: func() (raft.Transport, error) { return m.node.Transport(metasvc.CatalogGroup) }, Timing: timing, Logger: testLog(d.identity.Node),
+		Transport: func() (raft.Transport, error) { return m.node.Transport(metasvc.CatalogGroup, 0) }, Timing: timing, Logger: testLog(d.identity.Node),
 		OnLead: func(l raftgroup.Leadership) { m.leaders.SetLocal(metasvc.CatalogGroup, l) }})
 	if err != nil {
 		t.Fatal(err)
@@ -179,13 +180,13 @@ func (m *member) open() {
 	}
 	m.dataGroup, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.fsm,
 		Watch:     func(l raftgroup.Leadership) { m.leaders.SetLocal(placedGroup, l) },
-		Bootstrap: bootstrap, Transport: func() (raft.Transport, error) { return m.node.Transport(placedGroup) }, Timing: timing, Logger: testLog(d.identity.Node)})
+		Bootstrap: bootstrap, Transport: func() (raft.Transport, error) { return m.node.Transport(placedGroup, 0) }, Timing: timing, Logger: testLog(d.identity.Node)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	data := Replica{ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }, Close: func() {}}
 	m.node.Attach(Replicas{Catalog: m.catalog, WAL: m.wal, Groups: []Replica{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, data},
-		Drop: func(uint32, uint64, uint64) error { return nil }, // the replica stays open even while it is not assigned
+		Drop: func(uint32, uint32, uint64, uint64) error { return nil }, // the replica stays open even while it is not assigned
 		Open: func(uint32, bool) (*Replica, error) { return &data, nil }})
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -32,7 +31,7 @@ type Config struct {
 	Former *Former
 	// TLS secures traffic between nodes. It may be nil only on a loopback address.
 	TLS *TLS
-	// FS and Dir locate peers.json and watermarks.json.
+	// FS and Dir locate peers.json, watermarks.json and heartbeat.json.
 	FS  vfs.FS
 	Dir string
 	// Listeners are the addresses advertised to clients, by listener name.
@@ -40,13 +39,17 @@ type Config struct {
 	// Secret is the cluster-wide secret that is passed to joining nodes.
 	Secret  []byte
 	Version string
-	// DataGroups is the number of data groups; 0 means one per node. ReplicationFactor is
-	// the number of replicas of each; 0 means 3. ReplaceAfter is how long a node may be
-	// unreachable before its replicas move; 0 means 5 minutes. The catalog leader's values apply.
-	DataGroups, ReplicationFactor int
-	ReplaceAfter                  time.Duration
-	// Heartbeat is the election timeout of the Raft groups.
-	Heartbeat time.Duration
+	// Zone names the node's failure domain. Replicas are spread over zones. It may be empty.
+	Zone string
+	// Settings are the configured values of the cluster-wide settings. A ReplicationFactor of 0
+	// means 3, and a ReplaceAfter of 0 means 5 minutes. They become the cluster's if the node starts as
+	// its only member. Otherwise the values in the catalog apply, and a difference is reported.
+	Settings catalog.Settings
+	// Defaulted names those of Settings that the operator did not set, such as "cluster.heartbeat".
+	// They never replace the cluster's values and are no mismatch.
+	Defaulted []string
+	// Compared holds other settings that should be equal on all nodes, by name. They are only reported.
+	Compared map[string]string
 	// Leaders receives the leaders that peers report. The caller keeps it informed of the
 	// local replicas.
 	Leaders *Leaders
@@ -83,8 +86,9 @@ type Segment interface {
 
 // Replica is a Raft group of which this node has a replica.
 type Replica struct {
-	ID   uint32
-	Raft *raftgroup.Group
+	ID    uint32
+	Epoch uint32 // see raftgroup.Epoch
+	Raft  *raftgroup.Group
 	// FullyReplicated reports whether the replica has every segment file it has applied
 	// and may be elected. Nil means always.
 	FullyReplicated func() bool
@@ -114,8 +118,11 @@ type Replicas struct {
 	// Open opens the replica of a data group, creating it if necessary. With bootstrap set,
 	// an empty replica starts the group as its only member.
 	Open func(id uint32, bootstrap bool) (*Replica, error)
-	// Drop deletes a closed replica. It passes term and index to raftgroup.Retire.
-	Drop func(id uint32, term, index uint64) error
+	// Drop deletes a closed replica. It passes term and index to raftgroup.Retire, and epoch
+	// to raftgroup.SetEpoch.
+	Drop func(id, epoch uint32, term, index uint64) error
+	// StartEpoch calls raftgroup.StartEpoch for a closed replica.
+	StartEpoch func(id, epoch uint32) error
 }
 
 func (g *Replica) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }

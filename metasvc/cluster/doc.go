@@ -10,6 +10,7 @@
 //   - Each node opens the replicas assigned to it and deletes the others (replicas.go).
 //   - Each group's leader adds, promotes and removes members one at a time (membership.go),
 //     and hands leadership to the preferred node (leader_transfer.go).
+//   - A data group without a quorum can continue from one replica (group_recovery.go).
 //
 // Every connection starts with a hello (package storage/raftgroup/transport). Before two nodes
 // exchange Raft messages, each checks that the other's logs contain everything it has

@@ -389,6 +389,9 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	if info.GetRaft() != who.Raft || info.Boot != who.Boot {
 		return errors.New("cluster: status heartbeat does not match the peer's identity")
 	}
+	for group, epoch := range info.Epochs { // the local catalog may be stale
+		mgr.fence(group, epoch)
+	}
 	var refused *Refusal
 	ready := info.Attached && mgr.replicas.Load() != nil
 	// Each process is checked once: a directory can only be rolled back while no process
@@ -403,7 +406,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	if !newest {
 		return nil
 	}
-	mgr.cfg.Leaders.report(info.Raft, info.Groups)
+	mgr.cfg.Leaders.report(info.Raft, currentReplicas(info, mgr.mux.Epochs()))
 	if info.Joining || !mgr.joinDone() { // other changes can wait for the next tick
 		mgr.wakeReconciler()
 	}
@@ -422,6 +425,9 @@ func (mgr *Manager) info() *Info {
 	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: mgr.sequence,
 		Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Low: mgr.low(), Slow: mgr.slow(), Joining: !mgr.joinDone(), Stopping: mgr.stopping.Load(), Placed: mgr.placed.Load()}
 	info.VolatileLow = mgr.cfg.VolatileLow != nil && mgr.cfg.VolatileLow()
+	info.Zone = mgr.cfg.Zone
+	info.Epochs = mgr.mux.Epochs()
+	mgr.settings.describe(info)
 	if mgr.cfg.Clock != nil {
 		info.Clock = mgr.cfg.Clock()
 	}
@@ -432,7 +438,12 @@ func (mgr *Manager) info() *Info {
 	info.Attached, info.Reach = true, int32(mgr.reached())
 	info.Reaches = mgr.reaches()
 	for i := range r.Groups {
-		info.Groups = append(info.Groups, mgr.groupInfo(&r.Groups[i]))
+		one := mgr.groupInfo(&r.Groups[i])
+		one.LastTerm, _ = r.WAL.Group(one.Group).Term(one.Last)
+		if one.LastTerm == 0 { // a checkpoint has replaced the log
+			one.LastTerm = one.Term
+		}
+		info.Groups = append(info.Groups, one)
 	}
 	for _, id := range r.WAL.Groups() {
 		if r.group(id) == nil {
@@ -448,7 +459,7 @@ func (mgr *Manager) groupInfo(g *Replica) *GroupInfo {
 	term := g.Raft.Term() // read first, so that a leader never claims a later term
 	leads, _ := g.Raft.Leader()
 	servers, committed := g.Raft.Configuration() // before the commit index, which then covers it
-	one := &GroupInfo{Group: g.ID, Leads: leads && term == g.Raft.Leadership().Term, Term: term, Last: g.Raft.LastIndex(), Commit: g.Raft.CommitIndex(),
+	one := &GroupInfo{Group: g.ID, Epoch: g.Epoch, Leads: leads && term == g.Raft.Leadership().Term, Term: term, Last: g.Raft.LastIndex(), Commit: g.Raft.CommitIndex(),
 		Applied: g.Raft.AppliedIndex(), FullyReplicated: g.fullyReplicated(), Floor: g.Raft.Floor(), Committed: committed}
 	for _, s := range servers {
 		if s.Learner {

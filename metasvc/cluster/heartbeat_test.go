@@ -108,7 +108,7 @@ func TestFullyReplicatedTimeoutKeepsConnection(t *testing.T) {
 func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 	w := newRollbackDetector(nil)
 	w.Acknowledged(1, "b", 4, 9000, true)
-	p := w.of[watermarkKey{1, "b"}]
+	p := w.of[watermarkKey{1, 0, "b"}]
 	for _, c := range []struct {
 		term, last uint64
 		near       bool
@@ -123,7 +123,7 @@ func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 		}
 	}
 	w.Acknowledged(1, "b", 5, 9000, true)
-	p = w.of[watermarkKey{1, "b"}]
+	p = w.of[watermarkKey{1, 0, "b"}]
 	if !p.near(5, 9100) {
 		t.Error("voter is not caught up after acknowledging entries of the new term")
 	}

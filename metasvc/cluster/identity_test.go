@@ -15,7 +15,7 @@ import (
 func TestRaftNameCannotBeSpoofed(t *testing.T) {
 	ours := newAuthority(t)
 	a, thief := startNode(t, "1", ours.change), startNode(t, "9", ours.change)
-	if _, err := a.Transport(1); err != nil {
+	if _, err := a.Transport(1, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"2", "2-deadbeef", "9-deadbeef", "", "9\x00"} {

@@ -178,7 +178,7 @@ func (mgr *Manager) askToJoin(ctx context.Context, seeds []string) (JoinResponse
 func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatTimeout)
 	defer cancel()
-	req := &clusterpb.JoinRequest{Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version}
+	req := &clusterpb.JoinRequest{Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Zone: mgr.cfg.Zone}
 	if f := mgr.cfg.Former; f != nil {
 		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
 	}
@@ -195,6 +195,7 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 		return JoinResponse{}, reply.Leader, nil
 	case err == nil: // the leader gets this node's first heartbeats
 		err = mgr.peerCache.set(reply.Cluster, []peer{{Node: who.Node, Raft: who.Raft, Incarnation: who.Incarnation, Address: who.Address}})
+		mgr.settings.heartbeat.Store(reply.Heartbeat)
 		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret}, "", err
 	}
 	switch {
@@ -219,7 +220,8 @@ func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*cluster
 	case leader != "":
 		return &clusterpb.JoinReply{Leader: leader}, nil
 	}
-	return &clusterpb.JoinReply{Cluster: s.Self().Cluster, Secret: s.sharedSecret()}, nil
+	settings := s.settings.effective(s.replicas.Load().Catalog.State())
+	return &clusterpb.JoinReply{Cluster: s.Self().Cluster, Secret: s.sharedSecret(), Heartbeat: int64(settings.Heartbeat)}, nil
 }
 
 // answerJoin admits a node if this node leads the catalog, and otherwise returns the leader's
@@ -257,7 +259,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		return "", unreachable(from, err)
 	}
 	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
-		Address: from.Address, Listeners: sortedListeners(req.Listeners), Version: req.Version}})
+		Address: from.Address, Listeners: sortedListeners(req.Listeners), Version: req.Version, Zone: req.Zone}})
 	return "", err
 }
 
@@ -272,7 +274,7 @@ func checkJoin(r *clusterpb.JoinRequest, from Identity) error {
 	if len(r.Listeners) > maxListeners {
 		return fmt.Errorf("too many listeners: %d (limit %d)", len(r.Listeners), maxListeners)
 	}
-	reported := []string{from.Node, from.Incarnation, from.Address, r.Version}
+	reported := []string{from.Node, from.Incarnation, from.Address, r.Version, r.Zone}
 	for name, address := range r.Listeners {
 		reported = append(reported, name, address)
 	}

@@ -15,7 +15,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
@@ -34,6 +36,7 @@ type Manager struct {
 	peers     *peerTable
 	rollback  *rollbackDetector
 	peerCache *peerCache
+	settings  *nodeSettings
 	brokers   *brokerConns
 
 	self         atomic.Pointer[Identity]
@@ -50,7 +53,7 @@ type Manager struct {
 	stall        time.Duration // segmentStall
 
 	replicasMu sync.Mutex                       // serializes changes of replicas
-	planning   sync.Mutex                       // serializes changes of the catalog's data groups, and the end of a removal with its cancellation
+	planning   sync.Mutex                       // serializes changes of the catalog's data groups and settings, and the end of a removal with its cancellation
 	placed     atomic.Pointer[clusterpb.Placed] // set while this node leads the catalog
 	joined     atomic.Bool                      // this process was admitted by Join
 	stopping   atomic.Bool                      // see Resign
@@ -108,6 +111,9 @@ func newNode(cfg Config) (*Manager, error) {
 	if n.peerCache, err = openPeerCache(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
+	if n.settings, err = openSettings(&cfg, len(n.peerCache.list()) > 0); err != nil {
+		return nil, err
+	}
 	if err := n.rollback.load(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
@@ -130,14 +136,22 @@ func newNode(cfg Config) (*Manager, error) {
 func (mgr *Manager) Self() Identity { return *mgr.self.Load() }
 
 // Transport returns a new transport for a Raft group. The group's previous transport must
-// be closed.
-func (mgr *Manager) Transport(group uint32) (raft.Transport, error) { return mgr.mux.Group(group) }
+// be closed. epoch is that of the local replica.
+func (mgr *Manager) Transport(group, epoch uint32) (raft.Transport, error) {
+	mgr.fence(group, epoch)
+	mgr.rollback.setEpoch(group, epoch)
+	return mgr.mux.Group(group, epoch)
+}
 
 // Attach registers the Raft groups and starts heartbeats and reconciliation. Only the
 // first call has an effect. From then on the Node opens and deletes replicas as
 // the catalog assigns them.
 func (mgr *Manager) Attach(r Replicas) {
 	mgr.attach.Do(func() {
+		for _, id := range r.WAL.Groups() {
+			mgr.fence(id, raftgroup.Epoch(r.WAL.Group(id))) // deleted replicas have an epoch too
+		}
+		mgr.settings.overrides.Store(r.group(metasvc.CatalogGroup).Raft.Alone())
 		mgr.replicas.Store(&r)
 		mgr.work.Go(mgr.heartbeatLoop)
 		mgr.work.Go(mgr.observe)

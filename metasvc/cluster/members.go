@@ -20,7 +20,7 @@ type Member struct {
 	Node, Raft, Incarnation string
 	Address                 string            // cluster address
 	Listeners               map[string]string // client addresses, by listener name
-	Version                 string
+	Version, Zone           string
 	Draining                bool
 	Self                    bool
 	Reachable               bool // within the last few seconds; always true for Self
@@ -50,7 +50,7 @@ func (mgr *Manager) Members() (out []Member) {
 }
 
 func (v *view) member(c *catalog.Node) Member {
-	m := Member{Node: c.ID, Raft: c.Raft, Incarnation: c.Incarnation, Address: c.Address, Version: c.Version, Draining: c.Draining || c.Leaving,
+	m := Member{Node: c.ID, Raft: c.Raft, Incarnation: c.Incarnation, Address: c.Address, Version: c.Version, Zone: c.Zone, Draining: c.Draining || c.Leaving,
 		Listeners: map[string]string{}, Self: c.Raft == v.self, Reachable: v.up(c.Raft), Low: v.infos[c.Raft].GetLow()}
 	for _, f := range c.Listeners {
 		m.Listeners[f.Name] = f.Address

@@ -32,6 +32,8 @@ type wanted struct {
 	ready func(string) bool // caught up and fully replicated
 	lost  func(string) bool // a voter that should give its vote to a learner
 	gone  func(string) bool // not a member, and must not wait for a replacement
+
+	zone func(string) string // set for the catalog, whose leader chooses the voters
 }
 
 // next returns the next change. It promotes only ready learners, removes a voter only after
@@ -75,13 +77,22 @@ func (w *wanted) next(have []raftgroup.Server) change {
 			return change{put, m}
 		}
 	}
+	if s, ok := w.bestLearner(have); ok && kept < w.maxVoters {
+		s.Learner = false
+		return change{put, s}
+	}
+	return w.spreadVotes(have, spare)
+}
+
+// bestLearner returns the ready learner whose zone has the fewest voters.
+func (w *wanted) bestLearner(have []raftgroup.Server) (best raftgroup.Server, ok bool) {
 	for _, m := range w.members {
-		if s := known[m.ID]; kept < w.maxVoters && s.Learner && w.ready(m.ID) {
-			s.Learner = false
-			return change{put, s}
+		i := slices.IndexFunc(have, func(s raftgroup.Server) bool { return s.ID == m.ID && s.Learner })
+		if i >= 0 && w.ready(m.ID) && (!ok || w.votersBeside(m.ID, have) < w.votersBeside(best.ID, have)) {
+			best, ok = have[i], true
 		}
 	}
-	return change{}
+	return best, ok
 }
 
 // count returns 1 if b is true, and 0 otherwise.

@@ -3,10 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
@@ -102,8 +104,12 @@ func (v *view) leaderless(group uint32) error {
 			including = ", including this node"
 		}
 	}
+	remedy := "trivium recover --force-new-cluster continues with one node"
+	if group != metasvc.CatalogGroup {
+		remedy = fmt.Sprintf("trivium cluster recover %d continues with one replica", group)
+	}
 	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "%s has no leader: of its %d voters, %d are reachable%s; "+
-		"changes require a quorum; if the quorum is lost permanently, trivium recover --force-new-cluster continues with one node", kernel.Location{Group: group}, len(g.GetVoters()), up, including)}
+		"changes require a quorum; if the quorum is lost permanently, %s", kernel.Location{Group: group}, len(g.GetVoters()), up, including, remedy)}
 }
 
 // awaitLeader waits until a group has a leader and returns its Raft ID.
@@ -170,6 +176,10 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 		err = mgr.move(ctx, g, string(op.Node))
 	case clusterpb.Operation_BARRIER:
 		out.Index, err = g.Barrier(ctx)
+	case clusterpb.Operation_CONFIGURE:
+		out.Index, err = mgr.configure(ctx, op.Settings)
+	case clusterpb.Operation_RECOVER:
+		return mgr.recoverGroup(ctx, op)
 	case clusterpb.Operation_RELEASE:
 		return mgr.release(ctx, g, from)
 	default:

@@ -114,6 +114,7 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 	recordsIdle := !records.busy.Load()
 	v := mgr.view()
 	mgr.observeJoin(v)
+	mgr.settings.observe(v)
 	run := func(id uint32, d *catalog.DataGroup) {
 		if groups[id] == nil {
 			groups[id], idle[id] = &groupTasks{}, true
@@ -137,6 +138,9 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 		mgr.placed.Store(nil)
 	case recordsIdle && idle[metasvc.CatalogGroup]:
 		next := mgr.recordsStep(v)
+		if next == nil {
+			next = mgr.settingsStep(v)
+		}
 		if next == nil {
 			next = mgr.planStep(v, groups[metasvc.CatalogGroup].leadership.since)
 		}
@@ -200,7 +204,7 @@ func (mgr *Manager) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup,
 			log.Msg("removing node from Raft group")
 			return g.Raft.RemoveServer(ctx, c.server.ID)
 		case demote:
-			log.Msg("making an unreachable voter a learner")
+			log.Msg("making a voter a learner, because it is unreachable or its zone has too many voters")
 			return g.Raft.DemoteServer(ctx, c.server.ID)
 		}
 		log.Str("address", c.server.Address).Bool("learner", c.server.Learner).Msg("adding or updating node in Raft group")
@@ -226,13 +230,11 @@ func (mgr *Manager) wanted(v *view, group uint32, d *catalog.DataGroup, l *leade
 			w.members = append(w.members, raftgroup.Server{ID: c.Raft, Address: c.Address})
 		}
 	}
-	switch {
-	case d != nil:
+	if d != nil {
 		w.maxVoters = len(d.Replicas)
-	case len(w.members) >= maxCatalogVoters:
-		w.maxVoters = maxCatalogVoters
-	default:
-		w.maxVoters = catalogVoters
+	} else {
+		w.zone = v.zone
+		w.maxVoters = w.catalogVoterCount()
 	}
 	return w
 }
@@ -249,7 +251,7 @@ func (v *view) caughtUp(raftID string, group uint32, m *mark) bool {
 func (mgr *Manager) recordsStep(v *view) step {
 	var ops []catalog.Op
 	for _, i := range v.infos {
-		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: sortedListeners(i.Listeners), Version: i.Version}
+		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: sortedListeners(i.Listeners), Version: i.Version, Zone: i.Zone}
 		old, ok := v.state.Node(i.Node)
 		if !ok && i.Raft == v.self && !v.state.Removed(i.Raft) || ok && old.Raft == i.Raft && !sameRecord(old, &now) {
 			ops = append(ops, catalog.PutNode{Node: now})
@@ -273,5 +275,5 @@ func (mgr *Manager) recordsStep(v *view) step {
 
 // sameRecord compares the fields that a node reports about itself.
 func sameRecord(a, b *catalog.Node) bool {
-	return a.Incarnation == b.Incarnation && a.Address == b.Address && a.Version == b.Version && slices.Equal(a.Listeners, b.Listeners)
+	return a.Incarnation == b.Incarnation && a.Address == b.Address && a.Version == b.Version && a.Zone == b.Zone && slices.Equal(a.Listeners, b.Listeners)
 }

@@ -23,6 +23,7 @@ const (
 // planNode is a cluster member.
 type planNode struct {
 	raft  string
+	zone  string // a node without one shares its zone with no other
 	state nodeState
 	low   bool // low on disk space
 }
@@ -116,15 +117,44 @@ func (p *planner) leaders(raftID string, pinned bool) (count int) {
 	return count
 }
 
-// candidate returns the best node for another replica of g, or nil.
-func (p *planner) candidate(g *planGroup) (best *planNode) {
+// zone returns a node's zone, or "".
+func (p *planner) zone(raftID string) string {
+	for _, n := range p.nodes {
+		if n.raft == raftID {
+			return n.zone
+		}
+	}
+	return ""
+}
+
+// inZone counts the replicas of g in a zone, except the one on the node without.
+func (p *planner) inZone(g *planGroup, zone, without string) (count int) {
+	for _, id := range g.Replicas {
+		if zone != "" && id != without && p.zone(id) == zone {
+			count++
+		}
+	}
+	return count
+}
+
+// neighbors counts the other replicas of g in the zone of one of its replicas.
+func (p *planner) neighbors(g *planGroup, raftID string) int {
+	return p.inZone(g, p.zone(raftID), raftID)
+}
+
+// candidate returns the best node for a replica of g that replaces the one on the node without,
+// which may be empty, or nil. It prefers a node with disk space, then the zone with the fewest
+// replicas of g, then the node with the fewest replicas.
+func (p *planner) candidate(g *planGroup, without string) (best *planNode) {
+	var bestRank []int
 	for i := range p.nodes {
 		n := &p.nodes[i]
 		if n.state != nodeUp || slices.Contains(g.Replicas, n.raft) {
 			continue
 		}
-		if best == nil || best.low && !n.low || best.low == n.low && p.replicas(n.raft) < p.replicas(best.raft) {
-			best = n
+		rank := []int{count(n.low), p.inZone(g, n.zone, without), p.replicas(n.raft)}
+		if best == nil || slices.Compare(rank, bestRank) < 0 {
+			best, bestRank = n, rank
 		}
 	}
 	return best
@@ -155,7 +185,7 @@ func (p *planner) repair(g *planGroup) {
 		if s < nodeLost {
 			continue
 		}
-		if n := p.candidate(g); n != nil && (!n.low || s == nodeLeaving) {
+		if n := p.candidate(g, g.Replicas[i]); n != nil && (!n.low || s == nodeLeaving) {
 			g.Replicas[i] = n.raft
 		} else if s == nodeLeaving && len(g.Replicas) > 1 {
 			g.Replicas = slices.Delete(g.Replicas, i, i+1)
@@ -163,7 +193,9 @@ func (p *planner) repair(g *planGroup) {
 	}
 	p.fill(g)
 	if len(g.Replicas) > p.factor && p.settled(g) {
-		busiest := slices.MaxFunc(g.Replicas[1:], func(a, b string) int { return cmp.Compare(p.replicas(a), p.replicas(b)) })
+		busiest := slices.MaxFunc(g.Replicas[1:], func(a, b string) int {
+			return cmp.Or(p.neighbors(g, a)-p.neighbors(g, b), p.replicas(a)-p.replicas(b))
+		})
 		g.Replicas = slices.DeleteFunc(g.Replicas, func(id string) bool { return id == busiest })
 	}
 	g.Ready = g.Ready || len(g.voters) >= min(p.factor, p.nodesUpTo(nodeLost))
@@ -171,7 +203,7 @@ func (p *planner) repair(g *planGroup) {
 
 // fill adds replicas up to the replication factor.
 func (p *planner) fill(g *planGroup) {
-	for n := p.candidate(g); n != nil && len(g.Replicas) < p.factor; n = p.candidate(g) {
+	for n := p.candidate(g, ""); n != nil && len(g.Replicas) < p.factor; n = p.candidate(g, "") {
 		g.Replicas = append(g.Replicas, n.raft)
 	}
 }
@@ -197,39 +229,51 @@ func (p *planner) addGroup() bool {
 	return true
 }
 
-// moveReplica moves a replica of a settled group to a node that has at least two fewer, and
-// reports whether it did. The group is then no longer settled, so it has one move at a time.
-// The replica of a preferred leader is the last choice.
+// moveReplica makes the best move of a replica of a settled group, and reports whether there was
+// one. The group is then no longer settled, so it has one move at a time.
 func (p *planner) moveReplica() bool {
-	var group *planGroup
-	index := 0
-	to := ""
-	best := 0
+	var best move
 	for _, g := range p.groups {
-		n := p.candidate(g)
-		if n == nil || n.low || !p.settled(g) {
+		if !p.settled(g) {
 			continue
 		}
-		for i, from := range g.Replicas {
-			gain := p.replicas(from) - p.replicas(n.raft)
-			if gain < 2 || i == 0 && g.Pinned {
-				continue
-			}
-			if i == 0 {
-				gain = 1
-			}
-			if gain > best {
-				group = g
-				index = i
-				to = n.raft
-				best = gain
+		for i := range g.Replicas {
+			if m := p.bestMove(g, i); cmp.Or(m.spread-best.spread, m.balance-best.balance) > 0 {
+				best = m
 			}
 		}
 	}
-	if group != nil {
-		group.Replicas[index] = to
+	if best.replica != nil {
+		*best.replica = best.to
 	}
-	return group != nil
+	return best.replica != nil
+}
+
+// move is a move of a replica to another node, with its gains. The zero value is no move.
+type move struct {
+	replica *string // element of DataGroup.Replicas
+	to      string
+	spread  int // how many fewer replicas of the group share its zone
+	balance int // how many fewer replicas the new node has
+}
+
+// bestMove returns the move of a group's replica i to a zone with fewer of the group's replicas,
+// or else to a node that has at least two fewer replicas. The replica of a preferred leader is
+// the last choice.
+func (p *planner) bestMove(g *planGroup, i int) move {
+	from := g.Replicas[i]
+	n := p.candidate(g, from)
+	if n == nil || n.low || i == 0 && g.Pinned {
+		return move{}
+	}
+	m := move{&g.Replicas[i], n.raft, p.neighbors(g, from) - p.inZone(g, n.zone, from), p.replicas(from) - p.replicas(n.raft)}
+	if m.spread < 0 || m.spread == 0 && m.balance < 2 {
+		return move{}
+	}
+	if i == 0 {
+		m.balance = min(m.balance-1, 1)
+	}
+	return m
 }
 
 // moveLeader takes a preferred leadership from one node and gives one to a node that has at

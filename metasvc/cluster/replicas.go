@@ -14,25 +14,20 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
-// Defaults of Config.
-const (
-	defaultFactor       = 3
-	defaultReplaceAfter = 5 * time.Minute
-)
-
-// lost reports whether a node has been unreachable for Config.ReplaceAfter. Time before
+// lost reports whether a node has been unreachable for cluster.replace_after. Time before
 // leadSince does not count, because this node may have been the one that was cut off.
 func (mgr *Manager) lost(raftID string, leadSince time.Time) bool {
-	limit := cmp.Or(mgr.cfg.ReplaceAfter, defaultReplaceAfter)
+	limit := mgr.settings.effective(mgr.replicas.Load().Catalog.State()).ReplaceAfter
 	return raftID != mgr.Self().Raft && time.Since(leadSince) > limit && time.Since(mgr.peers.get(raftID).seen) > limit
 }
 
 // newPlanner returns the planner of the catalog leader.
 func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *planner {
-	p := &planner{count: mgr.cfg.DataGroups, factor: cmp.Or(mgr.cfg.ReplicationFactor, defaultFactor)}
+	settings := mgr.settings.effective(v.state)
+	p := &planner{count: settings.DataGroups, factor: settings.ReplicationFactor}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
-		one := planNode{raft: c.Raft, low: v.infos[c.Raft].GetLow()}
+		one := planNode{raft: c.Raft, zone: c.Zone, low: v.infos[c.Raft].GetLow()}
 		switch i := v.infos[c.Raft]; {
 		case c.Leaving:
 			one.state = nodeLeaving
@@ -96,7 +91,7 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 	return c.State().Revision(), err
 }
 
-// replicaStep returns the step that opens or deletes this node's replica of a group, or nil.
+// replicaStep returns the step that opens, recovers or deletes this node's replica of a group, or nil.
 func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 	g := mgr.replicas.Load().group(d.ID)
 	switch assigned := slices.Contains(d.Replicas, v.self); {
@@ -105,12 +100,14 @@ func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 			mgr.log.Info().Uint32("data_group", d.ID).Msg("opening a replica")
 			return mgr.openReplica(d.ID, d.Bootstrap == v.self && !d.Ready)
 		}
+	case g != nil && g.Epoch < d.Epoch:
+		return mgr.staleStep(v, d, g)
 	case assigned || g == nil:
 		return nil
 	case abandoned(d):
 		return func(context.Context) error {
 			g.Close()
-			return mgr.dropReplica(d.ID, g.Raft.Term()+1, math.MaxUint64)
+			return mgr.dropReplica(d.ID, g.Epoch, g.Raft.Term()+1, math.MaxUint64)
 		}
 	}
 	if status, leader := v.group(d.ID); leader == "" || leader == v.self || isMember(status, v.self) || !status.Committed {
@@ -127,7 +124,7 @@ func (mgr *Manager) releaseReplica(ctx context.Context, g *Replica) error {
 	if err != nil {
 		return errors.Join(err, mgr.openReplica(g.ID, false))
 	}
-	return mgr.dropReplica(g.ID, max(out.Term, g.Raft.Term()), out.Index)
+	return mgr.dropReplica(g.ID, out.Epoch, max(out.Term, g.Raft.Term()), out.Index)
 }
 
 // release runs on the leader. It confirms that a node is not a member of the group, and
@@ -140,7 +137,7 @@ func (mgr *Manager) release(ctx context.Context, g *Replica, raftID string) (*cl
 	if !status.Leads || isMember(status, raftID) || !status.Committed {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of data group %d", g.ID)
 	}
-	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term}, nil
+	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term, Epoch: g.Epoch}, nil
 }
 
 func (mgr *Manager) openReplica(id uint32, bootstrap bool) error {
@@ -149,9 +146,9 @@ func (mgr *Manager) openReplica(id uint32, bootstrap bool) error {
 	return err
 }
 
-func (mgr *Manager) dropReplica(id uint32, term, index uint64) error {
-	mgr.log.Info().Uint32("data_group", id).Msg("deleting a replica that is no longer assigned to this node")
-	if err := mgr.replicas.Load().Drop(id, term, index); err != nil {
+func (mgr *Manager) dropReplica(id, epoch uint32, term, index uint64) error {
+	mgr.log.Info().Uint32("data_group", id).Msg("deleting a replica that its data group no longer uses")
+	if err := mgr.replicas.Load().Drop(id, epoch, term, index); err != nil {
 		return errors.Join(err, mgr.openReplica(id, false))
 	}
 	mgr.setReplica(id, nil)
@@ -169,4 +166,21 @@ func (mgr *Manager) setReplica(id uint32, g *Replica) {
 		slices.SortFunc(r.Groups, func(a, b Replica) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	mgr.replicas.Store(&r)
+}
+
+// AwaitDataGroups waits until a cluster that is forming has its data groups, so that topics
+// created next are spread over them. It expects as many nodes as there are seeds, for at most
+// seedTime. It returns false if ctx ends first.
+func (mgr *Manager) AwaitDataGroups(ctx context.Context, seedTime time.Duration) bool {
+	seeds := len(slices.Compact(slices.Sorted(slices.Values(mgr.cfg.Seeds))))
+	begun := time.Now()
+	return mgr.await(ctx, func(s *catalog.State) bool {
+		nodes, ready := 0, 0
+		s.Nodes(func(*catalog.Node) { nodes++ })
+		s.DataGroups(func(d *catalog.DataGroup) { ready += count(d.Ready) })
+		if time.Since(begun) < seedTime {
+			nodes = max(nodes, seeds)
+		}
+		return ready >= min(cmp.Or(mgr.settings.effective(s).DataGroups, nodes), MaxDataGroups)
+	})
 }

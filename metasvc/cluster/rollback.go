@@ -21,10 +21,13 @@ type rollbackDetector struct {
 	node *Manager
 	mu   sync.Mutex
 	of   map[watermarkKey]watermark
+
+	epochs sync.Map // group to the epoch of its local replica
 }
 
 type watermarkKey struct {
 	group uint32
+	epoch uint32 // the logs of different epochs cannot be compared
 	raft  string
 }
 
@@ -42,6 +45,16 @@ type watermark struct {
 
 func newRollbackDetector(n *Manager) *rollbackDetector {
 	return &rollbackDetector{node: n, of: map[watermarkKey]watermark{}}
+}
+
+// setEpoch records the epoch of the local replica of a group.
+func (w *rollbackDetector) setEpoch(group, epoch uint32) { w.epochs.Store(group, epoch) }
+
+// epoch returns what was passed to setEpoch, or 0.
+func (w *rollbackDetector) epoch(group uint32) uint32 {
+	value, _ := w.epochs.Load(group)
+	epoch, _ := value.(uint32)
+	return epoch
 }
 
 // Acknowledged implements transport.AckObserver.
@@ -69,7 +82,10 @@ func (w *rollbackDetector) led(group uint32, raftID string, term uint64) {
 }
 
 func (w *rollbackDetector) note(group uint32, raftID string, fn func(*watermark)) {
-	k := watermarkKey{group, raftID}
+	w.update(watermarkKey{group, w.epoch(group), raftID}, fn)
+}
+
+func (w *rollbackDetector) update(k watermarkKey, fn func(*watermark)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	p := w.of[k]
@@ -87,8 +103,11 @@ func (p *watermark) committed(g *raftgroup.Group) uint64 {
 // has deleted with its leader's consent counts as having reached the index of that consent.
 func (w *rollbackDetector) check(info *Info) *Refusal {
 	for _, mine := range w.node.replicas.Load().Groups {
+		if mine.Epoch < info.Epochs[mine.ID] {
+			continue // the peer may have deleted its replica of that epoch
+		}
 		w.mu.Lock()
-		p := w.of[watermarkKey{mine.ID, info.Raft}]
+		p := w.of[watermarkKey{mine.ID, mine.Epoch, info.Raft}]
 		w.mu.Unlock()
 		var term, last uint64
 		for _, g := range slices.Concat(info.Groups, info.Dropped) {
@@ -119,11 +138,11 @@ func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []stri
 	term := g.Term()
 	last := g.LastIndex()
 	self := w.node.Self().Raft
-	patience := max(statusTTL, w.node.cfg.Heartbeat)
+	patience := max(statusTTL, w.node.Heartbeat())
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range g.Servers() {
-		k := watermarkKey{group, s.ID}
+		k := watermarkKey{group, w.epoch(group), s.ID}
 		p, known := w.of[k]
 		if known && p.index >= last {
 			p.current = p.heard
@@ -153,6 +172,7 @@ type watermarkFile struct {
 type watermarkEntry struct {
 	Raft  string `json:"raft"`
 	Group uint32 `json:"data_group"`
+	Epoch uint32 `json:"epoch,omitempty"`
 	Term  uint64 `json:"term"`
 	Floor uint64 `json:"index"` // committed
 }
@@ -170,7 +190,7 @@ func (w *rollbackDetector) load(fsys vfs.FS, dir, cluster string) error {
 		return nil
 	}
 	for _, e := range file.Watermarks {
-		w.note(e.Group, e.Raft, func(p *watermark) { p.term, p.floor = max(p.term, e.Term), max(p.floor, e.Floor) })
+		w.update(watermarkKey{e.Group, e.Epoch, e.Raft}, func(p *watermark) { p.term, p.floor = max(p.term, e.Term), max(p.floor, e.Floor) })
 	}
 	return nil
 }
@@ -184,9 +204,9 @@ func (w *rollbackDetector) advanceFloors(r *Replicas) {
 	}
 	w.mu.Unlock()
 	for k, p := range keys {
-		if g := r.group(k.group); g != nil {
+		if g := r.group(k.group); g != nil && g.Epoch == k.epoch {
 			floor := p.committed(g.Raft)
-			w.note(k.group, k.raft, func(p *watermark) { p.floor = max(p.floor, floor) })
+			w.update(k, func(p *watermark) { p.floor = max(p.floor, floor) })
 		}
 	}
 }
@@ -197,11 +217,11 @@ func (w *rollbackDetector) entries(member func(raftID string) bool) []watermarkE
 	defer w.mu.Unlock()
 	var out []watermarkEntry
 	for k, p := range w.of {
-		if !member(k.raft) {
+		if !member(k.raft) || k.epoch < w.epoch(k.group) {
 			delete(w.of, k)
 			continue
 		}
-		out = append(out, watermarkEntry{Raft: k.raft, Group: k.group, Term: p.term, Floor: p.floor})
+		out = append(out, watermarkEntry{Raft: k.raft, Group: k.group, Epoch: k.epoch, Term: p.term, Floor: p.floor})
 	}
 	slices.SortFunc(out, func(a, b watermarkEntry) int {
 		return cmp.Or(cmp.Compare(a.Raft, b.Raft), cmp.Compare(a.Group, b.Group))

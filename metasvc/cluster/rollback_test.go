@@ -11,7 +11,7 @@ import (
 // acknowledgements is not mistaken for a rollback. Only a process that has not been
 // checked yet can have a rolled-back directory.
 func TestDelayedStatusIsNotRollback(t *testing.T) {
-	n := &Manager{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable()}
+	n := &Manager{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable(), mux: new(transport.Mux)}
 	n.rollback = newRollbackDetector(n)
 	n.replicas.Store(&Replicas{})
 	who := Identity{Node: "2", Raft: "2-a", Boot: 7}
@@ -36,7 +36,7 @@ func TestDelayedStatusIsNotRollback(t *testing.T) {
 // persist, and restart without it.
 func TestHeartbeatDoesNotRaiseTermWatermark(t *testing.T) {
 	w := newRollbackDetector(&Manager{})
-	key := watermarkKey{1, "2-a"}
+	key := watermarkKey{1, 0, "2-a"}
 	w.Acknowledged(1, "2-a", 4, 10, true)
 	w.Acknowledged(1, "2-a", 5, 10, false)
 	if p := w.of[key]; p.term != 4 {
@@ -110,7 +110,7 @@ func TestRolledBackLeader(t *testing.T) {
 			m.node.rollback.mu.Lock()
 			defer m.node.rollback.mu.Unlock()
 			return m == lead || m.fsm.applied() >= all && m.dataGroup.CommitIndex() >= index &&
-				m.node.rollback.of[watermarkKey{placedGroup, lead.dir.identity.Raft}].led == term
+				m.node.rollback.of[watermarkKey{placedGroup, 0, lead.dir.identity.Raft}].led == term
 		}
 		for placedLeader(list) == lead && lead.dataGroup.Term() == term {
 			if known(list[0]) && known(list[1]) && known(list[2]) {
@@ -152,7 +152,7 @@ func TestRollbackDetectedAfterFullRestart(t *testing.T) {
 	}
 	for _, m := range list {
 		until(t, "all nodes apply all entries", func() bool { return m.fsm.applied() >= 6 })
-		key := watermarkKey{placedGroup, list[2].dir.identity.Raft}
+		key := watermarkKey{placedGroup, 0, list[2].dir.identity.Raft}
 		if leads, _ := list[0].dataGroup.Leader(); m == list[0] && leads {
 			until(t, "the leader records the follower's high-water mark", func() bool {
 				m.node.rollback.mu.Lock()

@@ -39,7 +39,7 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	errs := []error{ErrNoSegment}
 	for i := range list {
 		p := list[(turn+i)%len(list)]
-		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: group, Id: id, From: from})
+		r, err := openStream(ctx, mgr, p.Raft, clusterpb.NodeClient.Segment, &clusterpb.SegmentRequest{Group: group, Epoch: mgr.rollback.epoch(group), Id: id, From: from})
 		if err == nil {
 			return r, nil
 		}
@@ -159,7 +159,7 @@ func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) erro
 		return err // the local catalog may be stale; the caller tries other peers and then retries
 	}
 	g := s.replicas.Load().group(req.Group)
-	if g == nil || g.Segment == nil || req.From < 0 {
+	if g == nil || g.Segment == nil || g.Epoch != req.Epoch || req.From < 0 {
 		return fmt.Errorf("cluster: segment %d of data group %d is not available on this node", req.Id, req.Group)
 	}
 	select {

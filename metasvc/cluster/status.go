@@ -43,6 +43,7 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 	}
 	for _, c := range v.nodes {
 		one := v.describe(c, groups)
+		one.Mismatches = v.mismatches(c.Raft, mgr.settings.effective(v.state))
 		if mgr.peers.get(c.Raft).refused != nil {
 			one.State = kernel.NodeRefused
 		}
@@ -80,7 +81,7 @@ func (v *view) names(raftIDs []string) (out []string) {
 // describe builds a member's status.
 func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.ClusterNode {
 	m := v.member(c)
-	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners,
+	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Zone: m.Zone, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners,
 		Low: m.Low, Slow: v.infos[c.Raft].GetSlow()}
 	if c.Leaving {
 		out.Removal = v.removal(c)

@@ -54,11 +54,28 @@ func (v *view) name(raftID string) string {
 	return raftID
 }
 
+// zone returns a member's zone, or "".
+func (v *view) zone(raftID string) string {
+	if c := v.node(raftID); c != nil {
+		return c.Zone
+	}
+	return ""
+}
+
 // up reports whether a node is reachable.
 func (v *view) up(raftID string) bool { return v.infos[raftID] != nil }
 
-// replica returns the status of a node's replica, or nil if it has none or is unreachable.
+// replica returns the status of a node's replica, or nil if the node is unreachable, has none, or
+// has a stale one.
 func (v *view) replica(raftID string, group uint32) *GroupInfo {
+	if g := v.anyReplica(raftID, group); g.GetEpoch() >= v.infos[v.self].GetEpochs()[group] {
+		return g
+	}
+	return nil
+}
+
+// anyReplica is like replica, but also returns a stale replica.
+func (v *view) anyReplica(raftID string, group uint32) *GroupInfo {
 	for _, g := range v.infos[raftID].GetGroups() {
 		if g.Group == group {
 			return g

@@ -56,6 +56,9 @@ type clusterAdmin interface {
 	Undrain(ctx context.Context, node string) error
 	Move(ctx context.Context, group uint32, node string) error
 	Rebalance(ctx context.Context) error
+	Recover(ctx context.Context, group uint32, acceptLoss bool) (kernel.GroupRecovery, error)
+	Settings() map[string]string
+	Configure(ctx context.Context, values map[string]string) error
 }
 
 // Mapper converts arguments and messages between their kernel and JSON forms. amqp.Mapper

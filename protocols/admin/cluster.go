@@ -126,6 +126,49 @@ func clusterRebalance(c *call) error {
 	return clusterStatus(c)
 }
 
+// clusterRecover is POST /api/cluster/groups/{group}/recover.
+func clusterRecover(c *call) error {
+	group, err := strconv.ParseUint(c.args[0], 10, 32)
+	if err != nil {
+		return badRequest("group must be a number")
+	}
+	var body struct {
+		AcceptLoss bool `json:"accept_loss"`
+	}
+	if err := c.read(&body); err != nil {
+		return err
+	}
+	auditOf(c.r).add(fields{"accept_loss": body.AcceptLoss})
+	from, err := c.s.cluster.Recover(c.r.Context(), uint32(group), body.AcceptLoss)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(fields{"data_group": group, "node": from.Node, "index": from.Index})
+}
+
+// clusterSettings is GET /api/cluster/settings.
+func clusterSettings(c *call) error { return c.writeJSON(c.s.cluster.Settings()) }
+
+// clusterConfigure is PUT /api/cluster/settings. The body has the settings to change.
+func clusterConfigure(c *call) error {
+	var body map[string]any
+	if err := c.read(&body); err != nil {
+		return err
+	}
+	if len(body) == 0 {
+		return badRequest(`expected a body such as {"cluster.replication_factor": 5}`)
+	}
+	values := map[string]string{}
+	for name, value := range body {
+		values[name] = fmt.Sprint(value)
+	}
+	if err := c.s.cluster.Configure(c.r.Context(), values); err != nil {
+		return err
+	}
+	auditOf(c.r).add(fields{"settings": values})
+	return c.noContent()
+}
+
 // clusterInfo is the response of GET /api/cluster.
 type clusterInfo struct {
 	Cluster string             `json:"cluster"`
@@ -139,6 +182,7 @@ type clusterNodeInfo struct {
 	Name      string               `json:"name"`
 	State     kernel.NodeState     `json:"state"`
 	Address   string               `json:"address"`
+	Zone      string               `json:"zone"`
 	Draining  bool                 `json:"draining"`
 	Low       bool                 `json:"disk_low"`
 	Slow      bool                 `json:"disk_slow"`
@@ -147,6 +191,8 @@ type clusterNodeInfo struct {
 	Leads     []uint32             `json:"leads"`
 	Replicas  []clusterReplicaInfo `json:"replicas"`
 	Removal   *removalInfo         `json:"removal,omitempty"`
+
+	Mismatches []string `json:"settings_mismatches,omitempty"`
 }
 
 // removalInfo is the progress of a node's removal; see kernel.NodeRemoval.
@@ -194,7 +240,7 @@ func clusterStatus(c *call) error {
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
-			Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal)}
+			Zone: n.Zone, Mismatches: n.Mismatches, Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal)}
 		for _, r := range n.Replicas {
 			info.Replicas = append(info.Replicas, clusterReplicaInfo{r.Group, r.Leads, r.Votes, r.FullyReplicated, r.Behind, r.Applied, r.Lag, r.MissingBytes})
 			if r.Leads {

@@ -99,6 +99,23 @@ func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, erro
 
 func (f *fakeCluster) Rebalance(context.Context) error { return nil }
 
+func (f *fakeCluster) Recover(_ context.Context, _ uint32, acceptLoss bool) (kernel.GroupRecovery, error) {
+	if !acceptLoss {
+		return kernel.GroupRecovery{}, kernel.Errorf(kernel.CodePrecondition, "", "", "messages would be lost")
+	}
+	f.lastOp = "recover"
+	return kernel.GroupRecovery{Node: "3", Index: 7}, nil
+}
+
+func (f *fakeCluster) Settings() map[string]string {
+	return map[string]string{"cluster.heartbeat": "1s"}
+}
+
+func (f *fakeCluster) Configure(_ context.Context, values map[string]string) error {
+	f.lastOp = "configure " + values["cluster.data_groups"]
+	return nil
+}
+
 // A node without a quorum still serves /api/cluster to authorized users.
 func TestClusterResources(t *testing.T) {
 	f := &fakeCluster{}
@@ -134,6 +151,13 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "GET", "cluster/checksums", "", 200, `{"vhost":"/","topic":"q","partition":3,"index":0,"start":0,"end":9,"records":"000000000000000a","share_groups":"000000000000000b"}`, ""},
 		{"administrator", "GET", "cluster/checksums", "", 200, `{"catalog":true,"vhost":"","topic":"","partition":0,"index":5,`, ""},
 		{"monitoring", "GET", "cluster/checksums", "", 401, "", ""},
+		{"monitoring", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 401, "", ""},
+		{"administrator", "POST", "cluster/groups/1/recover", `{}`, 400, "would be lost", ""},
+		{"administrator", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 200, `"node":"3"`, "recover"},
+		{"administrator", "GET", "cluster/settings", "", 200, `"cluster.heartbeat":"1s"`, ""},
+		{"monitoring", "PUT", "cluster/settings", `{"cluster.data_groups":4}`, 401, "", ""},
+		{"administrator", "PUT", "cluster/settings", `{"cluster.data_groups":4}`, 204, "", "configure 4"},
+		{"administrator", "PUT", "cluster/settings", `{}`, 400, "", ""},
 		{"administrator", "POST", "cluster/rebalance", "", 200, `"leader":"1"`, ""},
 	} {
 		f.lastOp = ""

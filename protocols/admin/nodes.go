@@ -21,6 +21,7 @@ type nodeInfo struct {
 	MemAlarm     bool          `json:"mem_alarm"`
 	DiskAlarm    bool          `json:"disk_free_alarm"`
 	Draining     bool          `json:"being_drained"`
+	Zone         string        `json:"zone,omitempty"`
 	Applications []application `json:"applications"`
 	Partitions   []string      `json:"partitions"`
 	Plugins      []string      `json:"enabled_plugins"`
@@ -132,6 +133,7 @@ func (c *call) nodes() (list []nodeInfo) {
 			list[i].Running, list[i].DiskAlarm = isOnline(&n), n.Low // as last reported
 		}
 		list[i].Draining = n.Draining
+		list[i].Zone = n.Zone
 	}
 	slices.SortFunc(list, func(x, y nodeInfo) int { return cmp.Compare(x.Name, y.Name) })
 	return list

@@ -30,6 +30,8 @@ var localResources = slices.Concat(checkResources, []resource{
 	{"cluster/nodes/{node}/removal", roleNodeAdministrator, methods{onPut: inCluster(clusterStartRemoval), onDelete: inCluster(clusterCancelRemoval)}},
 	{"cluster/nodes/{node}/drain", roleNodeAdministrator, methods{onPut: inCluster(clusterDrain), onDelete: inCluster(clusterUndrain)}},
 	{"cluster/groups/{group}/leader", roleNodeAdministrator, methods{onPut: inCluster(clusterMove)}},
+	{"cluster/groups/{group}/recover", roleNodeAdministrator, methods{onPost: inCluster(clusterRecover)}},
+	{"cluster/settings", roleNodeAdministrator, methods{onGet: inCluster(clusterSettings), onPut: inCluster(clusterConfigure)}},
 	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
 })
 

@@ -34,6 +34,7 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		b.NodeID = one.id
 		b.Host = one.host
 		b.Port = one.port
+		b.Rack = one.nullableRack()
 		resp.Brokers = append(resp.Brokers, b)
 	}
 	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, view.controller()

@@ -26,6 +26,7 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 		b.NodeID = one.id
 		b.Host = one.host
 		b.Port = one.port
+		b.Rack = one.nullableRack()
 		b.IsFenced = one.down
 		resp.Brokers = append(resp.Brokers, b)
 	}

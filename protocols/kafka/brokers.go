@@ -15,6 +15,8 @@ type Broker struct {
 	ID int32
 	// Node is the node's Raft ID.
 	Node string
+	// Rack is the node's zone, or empty.
+	Rack string
 	// Plain and Secure are the HOST:PORT for clients without and with TLS, or empty if
 	// unknown.
 	Plain, Secure string
@@ -27,8 +29,17 @@ type Broker struct {
 type advertisedBroker struct {
 	id   int32
 	node string // its Raft ID
+	rack string
 	endpoint
 	down bool
+}
+
+// nullableRack returns the rack field of a response, which is null for a node without a zone.
+func (b advertisedBroker) nullableRack() *string {
+	if b.rack == "" {
+		return nil
+	}
+	return &b.rack
 }
 
 // brokers lists the nodes that the client can connect to, including this one, sorted
@@ -46,7 +57,7 @@ func (c *conn) knownBrokers() []advertisedBroker {
 	out := make([]advertisedBroker, 0, len(all)+1)
 	known := false
 	for _, b := range all {
-		r := advertisedBroker{id: b.ID, node: b.Node, down: b.Down}
+		r := advertisedBroker{id: b.ID, node: b.Node, rack: b.Rack, down: b.Down}
 		text := b.Plain
 		if listener.Secure(c.net) {
 			text = b.Secure
@@ -64,7 +75,7 @@ func (c *conn) knownBrokers() []advertisedBroker {
 	}
 	if !known { // this node's address is unknown, so use the one the client connected to
 		out = slices.DeleteFunc(out, func(r advertisedBroker) bool { return r.host == host && r.port == port })
-		out = append(out, advertisedBroker{id: here, node: c.srv.cfg.Node, endpoint: endpoint{host, port}})
+		out = append(out, advertisedBroker{id: here, node: c.srv.cfg.Node, rack: c.srv.cfg.Rack, endpoint: endpoint{host, port}})
 	}
 	slices.SortFunc(out, func(a, b advertisedBroker) int { return int(a.id) - int(b.id) })
 	return out

@@ -22,6 +22,8 @@ import (
 type Config struct {
 	// NodeID is this broker's id in metadata.
 	NodeID int32
+	// Rack is this broker's rack in metadata; it may be empty.
+	Rack string
 	// Brokers lists the cluster's nodes; nil means a single node. It is called per
 	// request and must not block.
 	Brokers func() []Broker

@@ -37,6 +37,8 @@ type nodeInfo struct {
 	Leads    []uint32
 	Replicas []replicaInfo
 	Removal  *removalInfo // nil unless the node is being removed
+
+	Mismatches []string `json:"settings_mismatches"`
 }
 
 // replicaInfo is one replica of a nodeInfo.
@@ -50,7 +52,7 @@ type replicaInfo struct {
 
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := noun("cluster", "Manage the cluster", a.clusterStatus(), a.clusterRemove(), a.clusterDrain(),
-		a.clusterRebalance(), a.clusterMove(), a.clusterCerts())
+		a.clusterRebalance(), a.clusterMove(), a.clusterSettings(), a.clusterSet(), a.clusterRecover(), a.clusterCerts())
 	cmd.Long = "Manage the cluster. --url may name any node; every node serves clients.\n" +
 		"\n" +
 		"Raft group 0 is the catalog, which holds the metadata. The other groups hold the messages. Each\n" +
@@ -123,9 +125,14 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	if s.Refused != "" {
 		fmt.Fprintf(a.out, "node %s is no longer a member: %s\n", cell(s.Node), cell(s.Refused))
 	}
+	for _, n := range s.Nodes {
+		for _, text := range n.Mismatches {
+			fmt.Fprintf(a.out, "settings mismatch on node %s: %s\n", cell(n.Name), cell(text))
+		}
+	}
 	fmt.Fprintln(a.out)
 	err := a.print(lists.Nodes, []column{{"node", "name"}, {"state", "state"}, {"leads", "leads"}, {"draining", "draining"},
-		{"disk low", "disk_low"}, {"disk slow", "disk_slow"}, {"address", "address"}, {"version", "version"}})
+		{"disk low", "disk_low"}, {"disk slow", "disk_slow"}, {"zone", "zone"}, {"address", "address"}, {"version", "version"}})
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,10 @@ package config
 import (
 	"fmt"
 	"net"
+	"regexp"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/cluster"
@@ -18,11 +21,11 @@ type Cluster struct {
 	Cert      string        `key:"cert" about:"PEM ''file'' with this node's cluster certificate, issued for the name trivium-node-ID"`
 	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
 	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
-	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one; use the same value on all nodes"`
+	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one; cluster-wide"`
 
-	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"16" about:"number of Raft groups that store messages; 0 means one per node, up to 16; groups are added but never removed"`
-	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group"`
-	ReplaceAfter      time.Duration `key:"replace_after" default:"5m" min:"1s" about:"time after which the replicas of an unreachable node are moved to other nodes, if there are any"`
+	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"16" about:"number of Raft groups that store messages; 0 means one per node, up to 16; groups are added but never removed; cluster-wide"`
+	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group; cluster-wide"`
+	ReplaceAfter      time.Duration `key:"replace_after" default:"5m" min:"1s" about:"time after which the replicas of an unreachable node are moved to other nodes, if there are any; cluster-wide"`
 }
 
 // joinListen is the default of cluster.listen when cluster.join is set.
@@ -44,9 +47,15 @@ func (c *Cluster) Certificates() *cluster.TLS {
 	return &cluster.TLS{CA: c.CA, Cert: c.Cert, Key: c.Key}
 }
 
-// checkCluster requires a usable advertised address, and certificates unless the cluster
+// validZone matches the values of a Kubernetes label, such as topology.kubernetes.io/zone.
+var validZone = regexp.MustCompile(`^[A-Za-z0-9._-]{0,63}$`)
+
+// checkCluster requires a valid zone, a usable advertised address, and certificates unless the cluster
 // uses only loopback addresses.
 func (c *Config) checkCluster(p *problems) {
+	if !validZone.MatchString(c.Node.Zone) {
+		p.add("node.zone", "must be at most 63 letters, digits, dots, hyphens and underscores")
+	}
 	k := &c.Cluster
 	if k.Listen.Off() {
 		if len(k.Join) > 0 {
@@ -114,4 +123,29 @@ func checkPeerAddress(address string) error {
 func (l *Loaded) MultiNode() bool {
 	k := &l.Config.Cluster
 	return l.byName["node.id"].Origin != FromDefault || k.Advertise != "" || k.Certificates() != nil
+}
+
+// Defaulted returns the names of the settings in the cluster section that the operator did not set.
+func (l *Loaded) Defaulted() (names []string) {
+	for _, s := range l.Settings {
+		if s.Origin == FromDefault && strings.HasPrefix(s.Name, "cluster.") {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// comparedPrefixes select the settings that each node applies to shared data. If they differ, what
+// is kept or created depends on which node leads or is asked.
+var comparedPrefixes = []string{"backlog.", "retained.", "topics.", "queues.", "mqtt.max_sessions"}
+
+// Compared returns the settings that should be equal on all nodes, by name.
+func (l *Loaded) Compared() map[string]string {
+	values := map[string]string{}
+	for _, s := range l.Settings {
+		if slices.ContainsFunc(comparedPrefixes, func(prefix string) bool { return strings.HasPrefix(s.Name, prefix) }) {
+			values[s.Name] = s.Value()
+		}
+	}
+	return values
 }

@@ -5,16 +5,17 @@ import (
 	"net"
 	"strconv"
 
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 )
 
 // cluster returns the node's cluster configuration.
-func (n *process) cluster(multiNode bool) node.Cluster {
+func (n *process) cluster(loaded *config.Loaded) node.Cluster {
 	c := &n.config.Cluster
 	return node.Cluster{
 		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.advertisedListeners(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto", MultiNode: multiNode,
+		Rejoin: c.Rejoin == "auto", MultiNode: loaded.MultiNode(), Zone: n.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
 		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter,
 	}
 }
@@ -53,7 +54,7 @@ func (n *process) brokers() []kafka.Broker {
 			continue
 		}
 		out = append(out, kafka.Broker{
-			ID: int32(id), Node: m.Raft, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"], Down: !m.Reachable, Lagging: m.Behind,
+			ID: int32(id), Node: m.Raft, Rack: m.Zone, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"], Down: !m.Reachable, Lagging: m.Behind,
 		})
 	}
 	return out

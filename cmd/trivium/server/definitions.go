@@ -2,11 +2,14 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
+	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/protocols/admin"
 )
 
@@ -25,6 +28,9 @@ func (n *process) loadDefinitions() error {
 	if err != nil {
 		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
+	if n.broker.Node.Cluster != nil && !n.imported() {
+		n.awaitFirstImport()
+	}
 	sum := sha256.Sum256(file)
 	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
 		return nil
@@ -41,4 +47,37 @@ func (n *process) loadDefinitions() error {
 	}
 	n.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
 	return n.broker.Topology.SetMark(definitionsMark, sum[:])
+}
+
+// Limits of the wait before a cluster's first import.
+const (
+	seedTimeout         = 15 * time.Second // for the nodes in cluster.join
+	dataGroupsTimeout   = 30 * time.Second // for them and their data groups
+	leaderImportTimeout = 5 * time.Second  // for the catalog leader's import
+	importPoll          = 50 * time.Millisecond
+)
+
+// imported reports whether the cluster has loaded a definitions file.
+func (n *process) imported() bool { return n.broker.Topology.Mark(definitionsMark) != nil }
+
+// awaitFirstImport waits until a new cluster has its data groups, because topics never move to
+// groups that are added later. It then lets the catalog leader go first: nodes that import at the
+// same time do not see each other's choices, and spread the topics unevenly.
+func (n *process) awaitFirstImport() {
+	node := n.broker.Node
+	ctx, cancel := context.WithTimeout(n.ctx, dataGroupsTimeout)
+	defer cancel()
+	if !node.Cluster.AwaitDataGroups(ctx, seedTimeout) && n.ctx.Err() == nil {
+		n.log.Warn().Msg("some data groups are not ready; importing definitions into the others")
+	}
+	for end := time.Now().Add(leaderImportTimeout); time.Now().Before(end) && !n.imported(); {
+		if leader, _ := node.Leader(metasvc.CatalogGroup); leader == node.ID() {
+			return
+		}
+		select {
+		case <-time.After(importPoll):
+		case <-n.ctx.Done():
+			return
+		}
+	}
 }

@@ -38,16 +38,17 @@ type protocolServer interface {
 
 // process is a running node: its broker, listeners and protocol servers.
 type process struct {
-	config   *config.Config
-	memory   config.Memory // with defaults applied
-	log      zerolog.Logger
-	broker   *broker.Broker
-	binder   *binder
-	bound    []boundListener
-	registry *prometheus.Registry
-	http     *admin.Server
-	servers  map[string]protocolServer // by protocol
-	started  atomic.Bool               // clients are accepted
+	config    *config.Config
+	memory    config.Memory // with defaults applied
+	log       zerolog.Logger
+	broker    *broker.Broker
+	binder    *binder
+	bound     []boundListener
+	registry  *prometheus.Registry
+	http      *admin.Server
+	servers   map[string]protocolServer // by protocol
+	started   atomic.Bool               // clients are accepted
+	importing atomic.Bool               // definitions.file is being loaded
 
 	ctx    context.Context // canceled when the node stops
 	stop   context.CancelFunc
@@ -80,7 +81,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	n.broker, err = broker.Open(ctx, broker.Config{
 		Limits:  n.limits(memory),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
-		Registerer: n.registry, Cluster: n.cluster(loaded.MultiNode()), Settings: c.Settings(), Tables: amqp.Tables{},
+		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(), Tables: amqp.Tables{},
 		Admin:        users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
 		GroupMembers: kafka.GroupMembers,
 	})
@@ -170,20 +171,29 @@ func (n *process) start(ctx context.Context) error {
 		n.wg.Go(func() { n.certReloader().run(n.ctx) })
 	}
 	prepared := make(chan error, 1)
+	n.importing.Store(n.config.Definitions.File != "")
 	n.wg.Go(func() { prepared <- n.prepare() })
 	var timeout <-chan time.Time
 	if !n.broker.Node.Alone() {
 		timeout = time.After(startTimeout)
 	}
-	select {
-	case err := <-prepared:
-		if err != nil {
-			return err
+	for waiting := true; waiting; {
+		select {
+		case err := <-prepared:
+			if err != nil {
+				return err
+			}
+			waiting = false
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timeout:
+			err := n.broker.Ready()
+			waiting = err == nil // the definitions come before the clients
+			timeout = time.After(startTimeout)
+			if err != nil {
+				n.log.Warn().Err(err).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
+			}
 		}
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timeout:
-		n.log.Warn().Err(n.broker.Ready()).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
 	}
 	n.started.Store(true)
 	n.http.Open(n.broker)
@@ -198,6 +208,7 @@ func (n *process) prepare() error {
 			return err
 		}
 	}
+	defer n.importing.Store(false)
 	err := n.loadDefinitions()
 	if err != nil && !n.broker.Node.Alone() { // a cluster must not lose a node to a bad file
 		n.log.Error().Err(err).Msg("failed to load definitions; serving without them")
@@ -209,6 +220,7 @@ func (n *process) prepare() error {
 // Readiness errors of a node that has not finished joining.
 var (
 	errStarting   = errors.New("the node is starting or waiting to join its cluster; see its log")
+	errImporting  = errors.New("the node is loading definitions.file")
 	errCatchingUp = errors.New("the node has joined and is catching up before it becomes a voter")
 )
 
@@ -220,6 +232,9 @@ func (n *process) ready() error {
 	}
 	if err := n.broker.Ready(); err != nil {
 		return err
+	}
+	if n.importing.Load() {
+		return errImporting
 	}
 	select {
 	case <-n.broker.Node.Joined():

@@ -50,7 +50,7 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 	c := n.config
 	return kafka.NewServer(n.broker, kafka.Config{
-		NodeID: int32(c.Node.ID), Node: n.broker.Node.ID(), ClusterID: n.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
+		NodeID: int32(c.Node.ID), Rack: c.Node.Zone, Node: n.broker.Node.ID(), ClusterID: n.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise,
 		Brokers: n.brokers, Leader: n.broker.Node.Leader, Replicas: n.replicasOf, Settings: c.Settings(),
 		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),

@@ -80,17 +80,18 @@ func StoredGroups(fsys vfs.FS, dir string, w *wal.WAL) (ids []uint32, err error)
 	return ids, nil
 }
 
-// dropMark holds the arguments of raftgroup.Retire.
+// dropMark holds the arguments of raftgroup.Retire, and the epoch to which they belong.
 type dropMark struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
+	Epoch uint32 `json:"epoch"`
 }
 
-// DropShareGroup deletes the log and the files of a closed replica, and passes term and index to
+// DropGroup deletes the log and the files of a closed replica, and passes term and index to
 // raftgroup.Retire. After a crash or an error, either nothing has changed or FinishDrop
 // completes the deletion.
-func DropGroup(fsys vfs.FS, dir string, log *wal.Group, term, index uint64) error {
-	data, err := json.Marshal(dropMark{term, index})
+func DropGroup(fsys vfs.FS, dir string, log *wal.Group, epoch uint32, term, index uint64) error {
+	data, err := json.Marshal(dropMark{term, index, epoch})
 	if err == nil {
 		err = vfs.ReplaceFile(fsys, path.Join(dir, GroupDir(log.ID())+dropSuffix), data)
 	}
@@ -100,7 +101,7 @@ func DropGroup(fsys vfs.FS, dir string, log *wal.Group, term, index uint64) erro
 	return FinishDrop(fsys, dir, log)
 }
 
-// FinishDrop completes an interrupted DropShareGroup, if there is one.
+// FinishDrop completes an interrupted DropGroup, if there is one.
 func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	name := path.Join(dir, GroupDir(log.ID())+dropSuffix)
 	f, err := fsys.Open(name)
@@ -114,6 +115,7 @@ func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	for _, step := range []func() error{
 		func() error { return eraseGroup(fsys, dir, log) },
 		func() error { return raftgroup.Retire(log, mark.Term, mark.Index) },
+		func() error { return raftgroup.SetEpoch(log, mark.Epoch) },
 		func() error { return fsys.Remove(name) },
 		func() error { return fsys.SyncDir(dir) },
 	} {
@@ -125,6 +127,33 @@ func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 		return fmt.Errorf("delete the replica of data group %d: %w", log.ID(), err)
 	}
 	return nil
+}
+
+// StartEpoch makes a closed replica the only member of its group; see raftgroup.StartEpoch.
+func StartEpoch(fsys vfs.FS, dir string, log *wal.Group, raftID string, epoch uint32) error {
+	newest, err := newestCheckpoint(fsys, path.Join(dir, GroupDir(log.ID()), "checkpoints"))
+	if err == nil {
+		err = raftgroup.StartEpoch(log, newest, raftID, epoch)
+	}
+	if err != nil {
+		return fmt.Errorf("recover data group %d: %w", log.ID(), err)
+	}
+	return nil
+}
+
+// AdoptEpoch raises the epoch of a replica that has no data yet. It leaves other replicas alone.
+func AdoptEpoch(fsys vfs.FS, dir string, log *wal.Group, epoch uint32) error {
+	if last, _ := log.LastIndex(); last > 0 || epoch <= raftgroup.Epoch(log) { // LastIndex never fails
+		return nil
+	}
+	if files, err := hasFiles(fsys, dir, log.ID()); files || err != nil {
+		return err
+	}
+	term, _ := raftgroup.Retired(log)
+	if err := raftgroup.Retire(log, term, 0); err != nil { // the new epoch may not reach an index of the old one
+		return err
+	}
+	return raftgroup.SetEpoch(log, epoch)
 }
 
 // finishDrops calls FinishDrop for all groups.

@@ -135,6 +135,9 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 		if err == nil {
 			_, err = raftgroup.Isolate(w.Group(id), kept[id], file.RaftID())
 		}
+		if err == nil {
+			err = raftgroup.SetEpoch(w.Group(id), 0) // as catalog.ForgetNodes does
+		}
 	}
 	if err == nil {
 		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID())

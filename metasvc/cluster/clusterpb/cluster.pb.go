@@ -28,26 +28,30 @@ type Operation_Kind int32
 
 const (
 	Operation_UNSPECIFIED Operation_Kind = 0
-	Operation_REMOVE      Operation_Kind = 1 // start the removal of node
-	Operation_DRAIN       Operation_Kind = 2 // mark node as draining
-	Operation_PIN         Operation_Kind = 3 // make node the preferred leader of target
-	Operation_UNPIN       Operation_Kind = 4 // let the planner choose all preferred leaders
-	Operation_MOVE        Operation_Kind = 5 // transfer leadership to node
-	Operation_BARRIER     Operation_Kind = 6 // return an index that covers all confirmed writes
-	Operation_RELEASE     Operation_Kind = 7 // confirm that the caller is not a member
+	Operation_REMOVE      Operation_Kind = 1  // start the removal of node
+	Operation_DRAIN       Operation_Kind = 2  // mark node as draining
+	Operation_PIN         Operation_Kind = 3  // make node the preferred leader of target
+	Operation_UNPIN       Operation_Kind = 4  // let the planner choose all preferred leaders
+	Operation_MOVE        Operation_Kind = 5  // transfer leadership to node
+	Operation_BARRIER     Operation_Kind = 6  // return an index that covers all confirmed writes
+	Operation_RELEASE     Operation_Kind = 7  // confirm that the caller is not a member
+	Operation_CONFIGURE   Operation_Kind = 20 // change cluster-wide settings
+	Operation_RECOVER     Operation_Kind = 21 // continue target, which has lost its quorum, from one replica
 )
 
 // Enum value maps for Operation_Kind.
 var (
 	Operation_Kind_name = map[int32]string{
-		0: "UNSPECIFIED",
-		1: "REMOVE",
-		2: "DRAIN",
-		3: "PIN",
-		4: "UNPIN",
-		5: "MOVE",
-		6: "BARRIER",
-		7: "RELEASE",
+		0:  "UNSPECIFIED",
+		1:  "REMOVE",
+		2:  "DRAIN",
+		3:  "PIN",
+		4:  "UNPIN",
+		5:  "MOVE",
+		6:  "BARRIER",
+		7:  "RELEASE",
+		20: "CONFIGURE",
+		21: "RECOVER",
 	}
 	Operation_Kind_value = map[string]int32{
 		"UNSPECIFIED": 0,
@@ -58,6 +62,8 @@ var (
 		"MOVE":        5,
 		"BARRIER":     6,
 		"RELEASE":     7,
+		"CONFIGURE":   20,
+		"RECOVER":     21,
 	}
 )
 
@@ -203,10 +209,15 @@ type Info struct {
 	Reaches       []string               `protobuf:"bytes,30,rep,name=reaches,proto3" json:"reaches,omitempty"`    // Raft IDs of the peers that answer its heartbeats
 	Attached      bool                   `protobuf:"varint,14,opt,name=attached,proto3" json:"attached,omitempty"` // groups and dropped are valid
 	Groups        []*GroupInfo           `protobuf:"bytes,15,rep,name=groups,proto3" json:"groups,omitempty"`
-	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`                             // deleted replicas; only group, term and last are set
-	Placed        *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`                               // set by the catalog leader
-	Joining       bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"`                            // waits for its place in the Raft groups
-	VolatileLow   bool                   `protobuf:"varint,19,opt,name=volatile_low,json=volatileLow,proto3" json:"volatile_low,omitempty"` // the in-memory group has no disk space for its backlog
+	Dropped       []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`  // deleted replicas; only group, term and last are set
+	Placed        *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`    // set by the catalog leader
+	Joining       bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"` // waits for its place in the Raft groups
+	Zone          string                 `protobuf:"bytes,35,opt,name=zone,proto3" json:"zone,omitempty"`
+	Configured    map[string]string      `protobuf:"bytes,31,rep,name=configured,proto3" json:"configured,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the cluster-wide settings that its configuration sets
+	Compared      map[string]string      `protobuf:"bytes,32,rep,name=compared,proto3" json:"compared,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`     // its own settings that should be equal on all nodes
+	Heartbeat     int64                  `protobuf:"varint,33,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                                                                            // the cluster.heartbeat that it runs with, in nanoseconds
+	Epochs        map[uint32]uint32      `protobuf:"bytes,34,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`       // the latest that it knows, by data group; 0 is omitted
+	VolatileLow   bool                   `protobuf:"varint,19,opt,name=volatile_low,json=volatileLow,proto3" json:"volatile_low,omitempty"`                                                     // the in-memory group has no disk space for its backlog
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -374,6 +385,41 @@ func (x *Info) GetJoining() bool {
 	return false
 }
 
+func (x *Info) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Info) GetConfigured() map[string]string {
+	if x != nil {
+		return x.Configured
+	}
+	return nil
+}
+
+func (x *Info) GetCompared() map[string]string {
+	if x != nil {
+		return x.Compared
+	}
+	return nil
+}
+
+func (x *Info) GetHeartbeat() int64 {
+	if x != nil {
+		return x.Heartbeat
+	}
+	return 0
+}
+
+func (x *Info) GetEpochs() map[uint32]uint32 {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
 func (x *Info) GetVolatileLow() bool {
 	if x != nil {
 		return x.VolatileLow
@@ -397,6 +443,8 @@ type GroupInfo struct {
 	Committed       bool                   `protobuf:"varint,11,opt,name=committed,proto3" json:"committed,omitempty"`                           // that configuration is committed
 	Behind          []string               `protobuf:"bytes,12,rep,name=behind,proto3" json:"behind,omitempty"`                                  // lagging members; set only by the leader
 	MissingBytes    int64                  `protobuf:"varint,13,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"` // size of the segment files that the replica has yet to fetch
+	Epoch           uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	LastTerm        uint64                 `protobuf:"varint,21,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"` // term of the last log entry
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -518,6 +566,20 @@ func (x *GroupInfo) GetBehind() []string {
 func (x *GroupInfo) GetMissingBytes() int64 {
 	if x != nil {
 		return x.MissingBytes
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
 	}
 	return 0
 }
@@ -686,6 +748,7 @@ type JoinRequest struct {
 	Listeners     map[string]string      `protobuf:"bytes,1,rep,name=listeners,proto3" json:"listeners,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	Former        *Former                `protobuf:"bytes,3,opt,name=former,proto3" json:"former,omitempty"` // set by a node that rejoins after data corruption
+	Zone          string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +802,13 @@ func (x *JoinRequest) GetFormer() *Former {
 		return x.Former
 	}
 	return nil
+}
+
+func (x *JoinRequest) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 // Former is the previous identity of a node.
@@ -810,6 +880,7 @@ type JoinReply struct {
 	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // address to redirect to
 	Refused       *Refusal               `protobuf:"bytes,4,opt,name=refused,proto3" json:"refused,omitempty"`
 	MetMember     bool                   `protobuf:"varint,5,opt,name=met_member,json=metMember,proto3" json:"met_member,omitempty"` // the callee has not joined, but knows that a cluster exists
+	Heartbeat     int64                  `protobuf:"varint,6,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                  // the cluster's cluster.heartbeat, in nanoseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -879,6 +950,13 @@ func (x *JoinReply) GetMetMember() bool {
 	return false
 }
 
+func (x *JoinReply) GetHeartbeat() int64 {
+	if x != nil {
+		return x.Heartbeat
+	}
+	return 0
+}
+
 // Operation is an idempotent request to the leader of a group.
 type Operation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -886,9 +964,12 @@ type Operation struct {
 	Group         uint32                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"` // the group whose leader runs the operation
 	Node          []byte                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`    // node ID
 	Target        uint32                 `protobuf:"varint,4,opt,name=target,proto3" json:"target,omitempty"`
-	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"` // REMOVE and DRAIN: skip the check that the node is not needed
-	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`   // REMOVE: cancel the removal; DRAIN: clear the mark
-	Again         bool                   `protobuf:"varint,7,opt,name=again,proto3" json:"again,omitempty"` // a retry: an earlier attempt may have succeeded
+	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                                                                                 // REMOVE and DRAIN: skip the check that the node is not needed
+	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                   // REMOVE: cancel the removal; DRAIN: clear the mark
+	Again         bool                   `protobuf:"varint,7,opt,name=again,proto3" json:"again,omitempty"`                                                                                 // a retry: an earlier attempt may have succeeded
+	Settings      map[string]string      `protobuf:"bytes,20,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // CONFIGURE: new values by name
+	Epoch         uint32                 `protobuf:"varint,21,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                                                // RECOVER: the new epoch
+	AcceptLoss    bool                   `protobuf:"varint,22,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`                                                    // RECOVER
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -972,12 +1053,35 @@ func (x *Operation) GetAgain() bool {
 	return false
 }
 
+func (x *Operation) GetSettings() map[string]string {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *Operation) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Operation) GetAcceptLoss() bool {
+	if x != nil {
+		return x.AcceptLoss
+	}
+	return false
+}
+
 type Outcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         *kernelpb.Error        `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // a log index; for a change of the catalog, a revision that includes it
-	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`   // RELEASE
-	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`    // REMOVE: Raft ID of the node
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`  // a log index; for a change of the catalog, a revision that includes it
+	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`    // RELEASE
+	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`     // REMOVE: Raft ID of the node
+	Epoch         uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"` // RELEASE
+	Node          []byte                 `protobuf:"bytes,21,opt,name=node,proto3" json:"node,omitempty"`    // RECOVER: the ID of the survivor, whose log ends at index
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1040,11 +1144,26 @@ func (x *Outcome) GetRaft() string {
 	return ""
 }
 
+func (x *Outcome) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Outcome) GetNode() []byte {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
 type SegmentRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
 	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	From          int64                  `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"` // byte offset
+	From          int64                  `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`   // byte offset
+	Epoch         uint32                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the caller's replica
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1096,6 +1215,13 @@ func (x *SegmentRequest) GetId() uint64 {
 func (x *SegmentRequest) GetFrom() int64 {
 	if x != nil {
 		return x.From
+	}
+	return 0
+}
+
+func (x *SegmentRequest) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
 	}
 	return 0
 }
@@ -1200,7 +1326,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"waitMillis\"&\n" +
 	"\n" +
 	"ProbeReply\x12\x18\n" +
-	"\areached\x18\x01 \x01(\bR\areached\"\xb2\x05\n" +
+	"\areached\x18\x01 \x01(\bR\areached\"\xde\b\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1221,11 +1347,27 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06groups\x18\x0f \x03(\v2\x1a.trivium.cluster.GroupInfoR\x06groups\x124\n" +
 	"\adropped\x18\x10 \x03(\v2\x1a.trivium.cluster.GroupInfoR\adropped\x12/\n" +
 	"\x06placed\x18\x11 \x01(\v2\x17.trivium.cluster.PlacedR\x06placed\x12\x18\n" +
-	"\ajoining\x18\x12 \x01(\bR\ajoining\x12!\n" +
+	"\ajoining\x18\x12 \x01(\bR\ajoining\x12\x12\n" +
+	"\x04zone\x18# \x01(\tR\x04zone\x12E\n" +
+	"\n" +
+	"configured\x18\x1f \x03(\v2%.trivium.cluster.Info.ConfiguredEntryR\n" +
+	"configured\x12?\n" +
+	"\bcompared\x18  \x03(\v2#.trivium.cluster.Info.ComparedEntryR\bcompared\x12\x1c\n" +
+	"\theartbeat\x18! \x01(\x03R\theartbeat\x129\n" +
+	"\x06epochs\x18\" \x03(\v2!.trivium.cluster.Info.EpochsEntryR\x06epochs\x12!\n" +
 	"\fvolatile_low\x18\x13 \x01(\bR\vvolatileLow\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
+	"\x0fConfiguredEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
+	"\rComparedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
+	"\vEpochsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x94\x03\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x12\n" +
@@ -1240,7 +1382,9 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	" \x03(\tR\blearners\x12\x1c\n" +
 	"\tcommitted\x18\v \x01(\bR\tcommitted\x12\x16\n" +
 	"\x06behind\x18\f \x03(\tR\x06behind\x12#\n" +
-	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\":\n" +
+	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\x12\x14\n" +
+	"\x05epoch\x18\x14 \x01(\rR\x05epoch\x12\x1b\n" +
+	"\tlast_term\x18\x15 \x01(\x04R\blastTerm\":\n" +
 	"\x06Placed\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"5\n" +
@@ -1249,25 +1393,27 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\"o\n" +
 	"\x0eHeartbeatReply\x12)\n" +
 	"\x04info\x18\x01 \x01(\v2\x15.trivium.cluster.InfoR\x04info\x122\n" +
-	"\arefused\x18\x02 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xe1\x01\n" +
+	"\arefused\x18\x02 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\"\xf5\x01\n" +
 	"\vJoinRequest\x12I\n" +
 	"\tlisteners\x18\x01 \x03(\v2+.trivium.cluster.JoinRequest.ListenersEntryR\tlisteners\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12/\n" +
-	"\x06former\x18\x03 \x01(\v2\x17.trivium.cluster.FormerR\x06former\x1a<\n" +
+	"\x06former\x18\x03 \x01(\v2\x17.trivium.cluster.FormerR\x06former\x12\x12\n" +
+	"\x04zone\x18\x04 \x01(\tR\x04zone\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"X\n" +
 	"\x06Former\x12\x12\n" +
 	"\x04raft\x18\x01 \x01(\tR\x04raft\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x18\n" +
-	"\acluster\x18\x03 \x01(\tR\acluster\"\xa8\x01\n" +
+	"\acluster\x18\x03 \x01(\tR\acluster\"\xc6\x01\n" +
 	"\tJoinReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x122\n" +
 	"\arefused\x18\x04 \x01(\v2\x18.trivium.cluster.RefusalR\arefused\x12\x1d\n" +
 	"\n" +
-	"met_member\x18\x05 \x01(\bR\tmetMember\"\xaa\x02\n" +
+	"met_member\x18\x05 \x01(\bR\tmetMember\x12\x1c\n" +
+	"\theartbeat\x18\x06 \x01(\x03R\theartbeat\"\x81\x04\n" +
 	"\tOperation\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.trivium.cluster.Operation.KindR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x12\n" +
@@ -1275,7 +1421,14 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\rR\x06target\x12\x14\n" +
 	"\x05force\x18\x05 \x01(\bR\x05force\x12\x12\n" +
 	"\x04undo\x18\x06 \x01(\bR\x04undo\x12\x14\n" +
-	"\x05again\x18\a \x01(\bR\x05again\"f\n" +
+	"\x05again\x18\a \x01(\bR\x05again\x12D\n" +
+	"\bsettings\x18\x14 \x03(\v2(.trivium.cluster.Operation.SettingsEntryR\bsettings\x12\x14\n" +
+	"\x05epoch\x18\x15 \x01(\rR\x05epoch\x12\x1f\n" +
+	"\vaccept_loss\x18\x16 \x01(\bR\n" +
+	"acceptLoss\x1a;\n" +
+	"\rSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x01\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -1285,16 +1438,21 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05UNPIN\x10\x04\x12\b\n" +
 	"\x04MOVE\x10\x05\x12\v\n" +
 	"\aBARRIER\x10\x06\x12\v\n" +
-	"\aRELEASE\x10\a\"t\n" +
+	"\aRELEASE\x10\a\x12\r\n" +
+	"\tCONFIGURE\x10\x14\x12\v\n" +
+	"\aRECOVER\x10\x15\"\x9e\x01\n" +
 	"\aOutcome\x12+\n" +
 	"\x05error\x18\x01 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x12\n" +
-	"\x04raft\x18\x04 \x01(\tR\x04raft\"J\n" +
+	"\x04raft\x18\x04 \x01(\tR\x04raft\x12\x14\n" +
+	"\x05epoch\x18\x14 \x01(\rR\x05epoch\x12\x12\n" +
+	"\x04node\x18\x15 \x01(\fR\x04node\"`\n" +
 	"\x0eSegmentRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
-	"\x04from\x18\x03 \x01(\x03R\x04from\"%\n" +
+	"\x04from\x18\x03 \x01(\x03R\x04from\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\rR\x05epoch\"%\n" +
 	"\rBackupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\"\x1b\n" +
 	"\x05Chunk\x12\x12\n" +
@@ -1323,7 +1481,7 @@ func file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_metasvc_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_metasvc_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(Operation_Kind)(0),    // 0: trivium.cluster.Operation.Kind
 	(*ProbeRequest)(nil),   // 1: trivium.cluster.ProbeRequest
@@ -1342,43 +1500,51 @@ var file_metasvc_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(*BackupRequest)(nil),  // 14: trivium.cluster.BackupRequest
 	(*Chunk)(nil),          // 15: trivium.cluster.Chunk
 	nil,                    // 16: trivium.cluster.Info.ListenersEntry
-	nil,                    // 17: trivium.cluster.JoinRequest.ListenersEntry
-	(*kernelpb.Error)(nil), // 18: trivium.kernel.Error
-	(*kernelpb.Empty)(nil), // 19: trivium.kernel.Empty
+	nil,                    // 17: trivium.cluster.Info.ConfiguredEntry
+	nil,                    // 18: trivium.cluster.Info.ComparedEntry
+	nil,                    // 19: trivium.cluster.Info.EpochsEntry
+	nil,                    // 20: trivium.cluster.JoinRequest.ListenersEntry
+	nil,                    // 21: trivium.cluster.Operation.SettingsEntry
+	(*kernelpb.Error)(nil), // 22: trivium.kernel.Error
+	(*kernelpb.Empty)(nil), // 23: trivium.kernel.Empty
 }
 var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	16, // 0: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
 	4,  // 1: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
 	4,  // 2: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
 	5,  // 3: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
-	3,  // 4: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
-	6,  // 5: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
-	17, // 6: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
-	9,  // 7: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
-	6,  // 8: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
-	0,  // 9: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
-	18, // 10: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
-	3,  // 11: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
-	8,  // 12: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
-	11, // 13: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
-	13, // 14: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
-	14, // 15: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
-	19, // 16: trivium.cluster.Peer.Ping:input_type -> trivium.kernel.Empty
-	1,  // 17: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
-	19, // 18: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
-	7,  // 19: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
-	10, // 20: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
-	12, // 21: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
-	15, // 22: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
-	15, // 23: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
-	19, // 24: trivium.cluster.Peer.Ping:output_type -> trivium.kernel.Empty
-	2,  // 25: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
-	3,  // 26: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
-	19, // [19:27] is the sub-list for method output_type
-	11, // [11:19] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	17, // 4: trivium.cluster.Info.configured:type_name -> trivium.cluster.Info.ConfiguredEntry
+	18, // 5: trivium.cluster.Info.compared:type_name -> trivium.cluster.Info.ComparedEntry
+	19, // 6: trivium.cluster.Info.epochs:type_name -> trivium.cluster.Info.EpochsEntry
+	3,  // 7: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
+	6,  // 8: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
+	20, // 9: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
+	9,  // 10: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
+	6,  // 11: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
+	0,  // 12: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
+	21, // 13: trivium.cluster.Operation.settings:type_name -> trivium.cluster.Operation.SettingsEntry
+	22, // 14: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
+	3,  // 15: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
+	8,  // 16: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
+	11, // 17: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
+	13, // 18: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
+	14, // 19: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
+	23, // 20: trivium.cluster.Peer.Ping:input_type -> trivium.kernel.Empty
+	1,  // 21: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
+	23, // 22: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
+	7,  // 23: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
+	10, // 24: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
+	12, // 25: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
+	15, // 26: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
+	15, // 27: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
+	23, // 28: trivium.cluster.Peer.Ping:output_type -> trivium.kernel.Empty
+	2,  // 29: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
+	3,  // 30: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
+	23, // [23:31] is the sub-list for method output_type
+	15, // [15:23] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_cluster_clusterpb_cluster_proto_init() }
@@ -1392,7 +1558,7 @@ func file_metasvc_cluster_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc), len(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -46,6 +46,7 @@ type Identity struct {
 type Hello struct {
 	Kind   Kind
 	Group  uint32 // KindGroup only
+	Epoch  uint32 // KindGroup only; see Mux.Group
 	From   Identity
 	To     string // Raft ID of the intended peer; "" for any node
 	Target string // KindTunnel only: Raft ID of the node at which the tunnel ends
@@ -123,6 +124,7 @@ func readFrame(r io.Reader, magic string) (*codec.Reader, error) {
 
 func writeHello(w io.Writer, h Hello) error {
 	b := codec.AppendUint([]byte{byte(h.Kind)}, uint64(h.Group))
+	b = codec.AppendUint(b, uint64(h.Epoch))
 	b = codec.AppendString(appendIdentity(b, h.From), h.To)
 	return writeFrame(w, helloMagic, codec.AppendString(b, h.Target))
 }
@@ -132,7 +134,7 @@ func readHello(r io.Reader) (Hello, error) {
 	if err != nil {
 		return Hello{}, err
 	}
-	h := Hello{Kind: Kind(f.Byte()), Group: uint32(f.Uint()), From: readIdentity(f), To: f.String(), Target: f.String()}
+	h := Hello{Kind: Kind(f.Byte()), Group: uint32(f.Uint()), Epoch: uint32(f.Uint()), From: readIdentity(f), To: f.String(), Target: f.String()}
 	if err := f.Done(); err != nil {
 		return Hello{}, errors.Join(errHello, err)
 	}

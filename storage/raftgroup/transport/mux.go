@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"sync"
 	"time"
@@ -73,6 +74,7 @@ type Mux struct {
 
 	mu     sync.Mutex
 	groups map[uint32]*layer
+	epochs map[uint32]uint32 // by group; see Fence
 	closed bool
 }
 
@@ -101,6 +103,7 @@ func NewMux(cfg MuxConfig) *Mux {
 			KindTunnel: newChanListener(cfg.Listener.Addr(), rpcBacklog),
 		},
 		groups: map[uint32]*layer{},
+		epochs: map[uint32]uint32{},
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.work.Go(m.accept)
@@ -120,12 +123,13 @@ type Conn struct {
 // NetConn returns the underlying socket or TLS connection.
 func (c *Conn) NetConn() net.Conn { return c.Conn }
 
-// Group returns a new transport for a group. The previous one must be closed.
+// Group returns a new transport for a group. The previous one must be closed. It connects
+// only to transports of the same epoch.
 //
 // The transport has no heartbeat fast path. In hashicorp/raft that path can advance the
 // term while the main loop appends entries of the old term, which are then stored with the
 // new one.
-func (m *Mux) Group(id uint32) (raft.Transport, error) {
+func (m *Mux) Group(id, epoch uint32) (raft.Transport, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
@@ -134,7 +138,8 @@ func (m *Mux) Group(id uint32) (raft.Transport, error) {
 	if m.groups[id] != nil {
 		return nil, fmt.Errorf("transport: group %d has a transport already", id)
 	}
-	l := &layer{chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog), mux: m, id: id, conns: map[*conn]struct{}{}}
+	l := &layer{chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog), mux: m, id: id, epoch: epoch, conns: map[*conn]struct{}{}}
+	l.fenced = epoch < m.epochs[id]
 	m.groups[id] = l
 	l.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Logger:                  hclog.NewNullLogger(), // Raft itself logs the relevant errors
@@ -145,6 +150,25 @@ func (m *Mux) Group(id uint32) (raft.Transport, error) {
 		MsgpackUseNewTimeFormat: true,
 	})
 	return &groupTransport{NetworkTransport: l.trans, group: id, resolve: m.cfg.Resolve, observer: m.cfg.AckObserver}, nil
+}
+
+// Fence disconnects the current and all later transports of a group that belong to an epoch
+// before the given one.
+func (m *Mux) Fence(id, epoch uint32) {
+	m.mu.Lock()
+	m.epochs[id] = max(m.epochs[id], epoch)
+	l := m.groups[id]
+	m.mu.Unlock()
+	if l != nil && l.epoch < epoch {
+		l.fence()
+	}
+}
+
+// Epochs returns the highest epoch that was passed to Fence for each group.
+func (m *Mux) Epochs() map[uint32]uint32 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.epochs)
 }
 
 // address is an advertised net.Addr.
@@ -226,6 +250,9 @@ func (m *Mux) handlerFor(h Hello) (func(*Conn) error, error) {
 		m.mu.Unlock()
 		if l == nil {
 			return nil, &Refusal{Code: CodeNoGroup, Reason: fmt.Sprintf("group %d is not running on this node", h.Group)}
+		}
+		if l.epoch != h.Epoch {
+			return nil, &Refusal{Code: CodeNoGroup, Reason: fmt.Sprintf("group %d is in epoch %d on this node, not %d", h.Group, l.epoch, h.Epoch)}
 		}
 		return l.take, nil
 	}

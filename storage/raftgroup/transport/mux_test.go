@@ -57,15 +57,15 @@ func TestMuxGroups(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
 	to := raft.ServerAddress(b.cfg.Advertise)
 	for _, id := range []uint32{1, 2} {
-		client, err := a.Group(id)
+		client, err := a.Group(id, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		server, err := b.Group(id)
+		server, err := b.Group(id, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.Group(id); err == nil {
+		if _, err := b.Group(id, 0); err == nil {
 			t.Error("opening a second transport for the same group succeeded")
 		}
 		if _, ok := client.(raft.WithPreVote); !ok {
@@ -84,12 +84,38 @@ func TestMuxGroups(t *testing.T) {
 	}
 }
 
+func TestMuxSeparatesEpochs(t *testing.T) {
+	a, b := startMux(t, nil), startMux(t, nil)
+	call := func(client raft.Transport) error {
+		return client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+	}
+	stale, _ := a.Group(1, 0)
+	_, _ = b.Group(1, 1)
+	if r, ok := errors.AsType[*Refusal](call(stale)); !ok || r.Code != CodeNoGroup {
+		t.Errorf("call to a later epoch: got refusal %v, want CodeNoGroup", r)
+	}
+
+	client, _ := a.Group(2, 0)
+	server, _ := b.Group(2, 0)
+	go answer(t, server, &raft.RequestVoteResponse{})
+	if err := call(client); err != nil {
+		t.Fatalf("call within an epoch: %v", err)
+	}
+	a.Fence(2, 1)
+	if err := call(client); err == nil {
+		t.Error("a call on a pooled connection succeeded after Fence")
+	}
+	if err := call(client); !errors.Is(err, errFenced) {
+		t.Errorf("call on a new connection after Fence: got %v, want errFenced", err)
+	}
+}
+
 // TestMuxHeartbeat checks that heartbeats go through the Raft main loop rather than the
 // fast path.
 func TestMuxHeartbeat(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
-	client, _ := a.Group(1)
-	server, _ := b.Group(1)
+	client, _ := a.Group(1, 0)
+	server, _ := b.Group(1, 0)
 	server.SetHeartbeatHandler(func(raft.RPC) { t.Error("the heartbeat fast-path handler was called") })
 	go answer(t, server, &raft.AppendEntriesResponse{Success: true})
 	req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("a")}, Term: 3}
@@ -103,8 +129,8 @@ func TestMuxHeartbeat(t *testing.T) {
 // connections and allows the group to be reopened.
 func TestMuxCloseGroup(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
-	client, _ := a.Group(1)
-	server, _ := b.Group(1)
+	client, _ := a.Group(1, 0)
+	server, _ := b.Group(1, 0)
 	result := make(chan error, 1)
 	go func() {
 		result <- client.RequestVote("b", raft.ServerAddress(b.cfg.Advertise), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
@@ -116,7 +142,7 @@ func TestMuxCloseGroup(t *testing.T) {
 	if err := <-result; err == nil {
 		t.Error("an in-flight RPC succeeded after its transport closed")
 	}
-	if _, err := a.Group(1); err != nil {
+	if _, err := a.Group(1, 0); err != nil {
 		t.Error(err)
 	}
 }
@@ -165,7 +191,7 @@ func TestMuxRefuses(t *testing.T) {
 		}
 	})
 	other := startMux(t, nil)
-	if _, err := m.Group(1); err != nil {
+	if _, err := m.Group(1, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {

@@ -79,14 +79,18 @@ type layer struct {
 	*chanListener
 	mux   *Mux
 	id    uint32
+	epoch uint32
 	trans *raft.NetworkTransport // runs on this layer and closes it
 
 	mu     sync.Mutex
 	conns  map[*conn]struct{}
+	fenced bool // takes no more connections
 	closed bool
 }
 
 var _ raft.StreamLayer = (*layer)(nil)
+
+var errFenced = errors.New("transport: the group has continued in a later epoch")
 
 // conn removes itself from its layer when it is closed.
 type conn struct {
@@ -106,6 +110,9 @@ func (l *layer) track(c net.Conn) (*conn, error) {
 	defer l.mu.Unlock()
 	if l.closed {
 		return nil, net.ErrClosed
+	}
+	if l.fenced {
+		return nil, errFenced
 	}
 	t := &conn{Conn: c, layer: l}
 	l.conns[t] = struct{}{}
@@ -133,7 +140,7 @@ func (l *layer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	if id != "" && id == l.mux.self().Raft {
 		return l.dialSelf()
 	}
-	c, _, err := l.mux.Dial(ctx, at, Hello{Kind: KindGroup, Group: l.id, To: id})
+	c, _, err := l.mux.Dial(ctx, at, Hello{Kind: KindGroup, Group: l.id, Epoch: l.epoch, To: id})
 	if err != nil {
 		return nil, err
 	}
@@ -169,6 +176,21 @@ func (l *layer) Close() error {
 
 	l.mu.Lock()
 	l.closed = true
+	l.mu.Unlock()
+	l.disconnect()
+	return l.chanListener.Close()
+}
+
+// fence closes the group's connections and refuses new ones.
+func (l *layer) fence() {
+	l.mu.Lock()
+	l.fenced = true
+	l.mu.Unlock()
+	l.disconnect()
+}
+
+func (l *layer) disconnect() {
+	l.mu.Lock()
 	open := make([]*conn, 0, len(l.conns))
 	for c := range l.conns {
 		open = append(open, c)
@@ -177,5 +199,4 @@ func (l *layer) Close() error {
 	for _, c := range open {
 		_ = c.Close()
 	}
-	return l.chanListener.Close()
 }

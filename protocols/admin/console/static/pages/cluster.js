@@ -17,6 +17,7 @@ export function Nodes() {
     </span>`;
   const columns = [
     { title: "Node", cell: (n) => html`<span class="name text-nowrap">${n.name}</span>` },
+    cluster.nodes.some((n) => n.zone) && { title: "Zone", cell: (n) => n.zone || html`<${Muted}>None<//>` },
     { title: "State", cell: state },
     numberColumn("Memory", "mem_used", bytes),
     numberColumn("Disk free", "disk_free", bytes),
@@ -91,6 +92,7 @@ function Members({ cluster }) {
       ${n.draining && html`<${Badge} tone="warn">${n.removal ? "being removed" : "draining"}<//>`}
       ${n.disk_low && html`<${Badge} tone="bad">low disk<//>`}
       ${n.disk_slow && html`<${Badge} tone="warn">slow disk<//>`}
+      ${n.settings_mismatches && html`<span title=${n.settings_mismatches.join("\n")}><${Badge} tone="warn">settings differ<//></span>`}
     </span>`;
   const nodes = [
     { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },

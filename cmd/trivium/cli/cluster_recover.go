@@ -1,0 +1,34 @@
+package cli
+
+import (
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+func (a *app) clusterRecover() *cobra.Command {
+	var accept bool
+	cmd := a.verb("recover GROUP", "Continue a data group that has lost its quorum from a surviving replica", 1, 1, func(c *client, args []string) error {
+		group, err := strconv.ParseUint(args[0], 10, 32)
+		if err != nil {
+			return usage("%q is not the number of a data group", args[0])
+		}
+		start := time.Now()
+		var from struct {
+			Node  string
+			Index uint64
+		}
+		if err := c.do(http.MethodPost, path("cluster", "groups", args[0], "recover"), map[string]bool{"accept_loss": accept}, &from, nil); err != nil {
+			return err
+		}
+		return a.report(start, map[string]any{"data_group": group, "node": from.Node, "index": from.Index},
+			"data group %d continues from node %s at index %d", group, cell(from.Node), from.Index)
+	})
+	cmd.Long = "Continue a data group that has lost its quorum from the reachable replica with the most data. The\n" +
+		"other groups keep serving. Confirmed messages that this replica lacks are lost, even if the other\n" +
+		"replicas return. Without --accept-loss the command names the replica and changes nothing."
+	cmd.Flags().BoolVar(&accept, "accept-loss", false, "proceed although confirmed messages may be lost")
+	return cmd
+}

@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+func (a *app) clusterSettings() *cobra.Command {
+	return a.verb("settings", "Show the cluster-wide settings", 0, 0, func(c *client, _ []string) error {
+		var raw json.RawMessage
+		if err := c.get("cluster/settings", &raw); err != nil {
+			return err
+		}
+		return a.printOne(raw)
+	})
+}
+
+func (a *app) clusterSet() *cobra.Command {
+	cmd := a.verb("set SETTING VALUE", "Change a cluster-wide setting", 2, 2, func(c *client, args []string) error {
+		start := time.Now()
+		name := "cluster." + strings.TrimPrefix(args[0], "cluster.")
+		if err := c.put("cluster/settings", map[string]string{name: args[1]}); err != nil {
+			return err
+		}
+		text := "%s is %s"
+		if name == "cluster.heartbeat" {
+			text += "; restart the nodes one at a time to apply it"
+		}
+		return a.report(start, map[string]any{name: args[1]}, text, name, cell(args[1]))
+	})
+	cmd.Long = "Change a setting of the whole cluster: data_groups, replication_factor, replace_after or heartbeat.\n" +
+		"The cluster's values take precedence over the configuration of its nodes. A node applies a new\n" +
+		"heartbeat when it restarts. Data groups are never removed."
+	return cmd
+}

@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// On five nodes, a group that has lost two of its replicas continues from the third while the
+// other groups serve. The lost replicas hold a message that the survivor lacks. They return
+// together while all other nodes are down, and still neither lead the group nor bring it back.
+func TestRecoverOneDataGroup(t *testing.T) {
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 5})
+	var before harness.Status
+	harness.Wait(t, recoveryTimeout, "each node has three replicas, and the catalog five voters", func() bool {
+		var err error
+		before, err = a.c.Nodes[0].Status()
+		return err == nil && len(before.Groups) == 6 && len(before.Groups[0].Voters) == 5 &&
+			!slices.ContainsFunc(before.Nodes, func(n harness.StatusNode) bool { return len(n.Replicas) != 4 })
+	})
+	a.waitHealthy()
+	queues := a.declareSpread(a.c.Nodes[0], "q", 5)
+	const group = 5
+	queue := queues[group][0]
+	var voters []*harness.Node
+	for _, name := range before.Groups[group].Voters {
+		id, _ := strconv.Atoi(name)
+		voters = append(voters, a.c.Nodes[id-1])
+	}
+	survivor, lost := voters[0], voters[1:]
+	rest := slices.DeleteFunc(slices.Clone(a.c.Nodes), func(n *harness.Node) bool { return slices.Contains(lost, n) })
+	other := rest[slices.IndexFunc(rest, func(n *harness.Node) bool { return n != survivor })]
+	wantCommand(t, other, "cluster recover 5 --accept-loss", 1, "has a quorum")
+
+	publishBody(t, other, "before", queue)
+	a.must(a.c.SameChecksums(recoveryTimeout), "wait for the followers")
+	survivor.Kill()
+	a.awaitLeaders(other, survivor)
+	a.waitAvailable(other)
+	publishBody(t, other, "lost", queue, queue, queue)
+	for _, n := range lost {
+		n.Kill()
+	}
+	a.must(survivor.Run(), "restart the survivor")
+
+	var stopped []uint32
+	var serving []string
+	for _, g := range before.Groups[1:] {
+		if slices.Contains(g.Voters, strconv.Itoa(lost[0].ID)) && slices.Contains(g.Voters, strconv.Itoa(lost[1].ID)) {
+			stopped = append(stopped, g.Group)
+		} else {
+			serving = append(serving, queues[g.Group]...)
+		}
+	}
+	if len(serving) == 0 {
+		t.Fatalf("no group of %+v has kept its quorum", before.Groups)
+	}
+	harness.Wait(t, recoveryTimeout, "the command names the survivor", func() bool {
+		out, code := command(t, other, "cluster recover 5")
+		return code == 1 && strings.Contains(out, fmt.Sprintf("would continue from node %d", survivor.ID))
+	})
+	publishBody(t, other, "during", serving...)
+	for _, id := range stopped {
+		wantCommand(t, other, fmt.Sprintf("cluster recover %d --accept-loss", id), 0, "continues from node")
+	}
+	publishBody(t, other, "after", queue)
+	harness.Wait(t, recoveryTimeout, "the group has three voters again", func() bool {
+		s, err := other.Status()
+		return err == nil && len(s.Groups[group].Voters) == 3 && s.Groups[group].Leader != ""
+	})
+
+	for _, n := range rest {
+		n.Kill()
+	}
+	a.must(a.c.RunAll(lost...), "start the lost nodes")
+	harness.Wait(t, recoveryTimeout, "the lost replicas elect a leader among themselves", func() bool {
+		s, err := lost[0].Status()
+		return err == nil && len(s.Groups) > group && s.Groups[group].Leader != ""
+	})
+	a.must(a.c.RunAll(rest...), "start the other nodes")
+	a.waitAvailable(lost[0])
+	publishBody(t, lost[0], "returned", queue)
+	a.waitHealthy()
+	a.must(a.c.SameChecksums(recoveryTimeout), "compare the replicas")
+	wantBodies(t, lost[1], queue, "before", "after", "returned")
+	for _, name := range serving {
+		wantBodies(t, lost[1], name, "during")
+	}
+	for _, n := range lost {
+		harness.Wait(t, recoveryTimeout, "the node reports its stale replica", func() bool {
+			return strings.Contains(n.Output(), "recovered from another replica")
+		})
+	}
+}

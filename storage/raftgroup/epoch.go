@@ -1,0 +1,45 @@
+package raftgroup
+
+import (
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+const keyEpoch = "Epoch"
+
+// epochTermGap is the number of terms that a new epoch skips. Replicas of the previous epoch may
+// have held elections that this node missed, and a term must not have two leaders.
+const epochTermGap = 10_000
+
+// Epoch returns the epoch of a replica: how often its group had been recovered from a loss of quorum
+// when the replica was created. Logs of different epochs may have diverged in committed entries.
+func Epoch(log *wal.Group) uint32 {
+	epoch, _ := log.GetUint64([]byte(keyEpoch)) // 0 if absent
+	return uint32(epoch)
+}
+
+// SetEpoch stores the epoch of a replica that is not open.
+func SetEpoch(log *wal.Group, epoch uint32) error {
+	if epoch == Epoch(log) {
+		return nil
+	}
+	return log.SetUint64([]byte(keyEpoch), uint64(epoch))
+}
+
+// StartEpoch makes a node the only member of a stopped group in a new epoch; see Isolate. After a
+// crash the replica may be in the new epoch with its old members, where it has no quorum.
+func StartEpoch(log *wal.Group, newest checkpoint.Meta, nodeID string, epoch uint32) error {
+	_, _, term, err := End(log, newest)
+	if err != nil {
+		return err
+	}
+	term += epochTermGap * uint64(epoch-Epoch(log))
+	if err := SetEpoch(log, epoch); err != nil {
+		return err
+	}
+	if err := Begin(log, term); err != nil {
+		return err
+	}
+	_, err = Isolate(log, newest, nodeID)
+	return err
+}
