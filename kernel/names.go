@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"crypto/rand"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -70,16 +71,27 @@ const GeneratedPrefix = reservedPrefix + "gen-"
 // uses.
 func Reserved(name string) bool { return strings.HasPrefix(name, reservedPrefix) }
 
-// replyPrefix begins the names of reply queues.
+// replyPrefix begins the names of direct reply-to addresses.
 const replyPrefix = reservedPrefix + "rabbitmq.reply-to."
 
-// ReplyName generates the unguessable name of a direct reply-to queue, which is in
-// memory and exclusive to its connection.
-func ReplyName() string { return replyPrefix + rand.Text() }
+// ReplyName generates the unguessable name of a direct reply-to address of a process.
+func ReplyName(id ProcessID) string {
+	return replyPrefix + strconv.FormatUint(uint64(id), 10) + "-" + rand.Text()
+}
 
-// IsReply reports whether name is a direct reply-to queue. Such a queue needs no
-// permission, is not listed, and ignores policies.
+// IsReply reports whether name is in the namespace of direct reply-to addresses.
 func IsReply(name string) bool { return strings.HasPrefix(name, replyPrefix) }
+
+// ProcessOfReply returns the process that was passed to ReplyName, or 0 for any other name.
+func ProcessOfReply(name string) ProcessID {
+	rest, isReply := strings.CutPrefix(name, replyPrefix)
+	number, _, _ := strings.Cut(rest, "-")
+	id, err := strconv.ParseUint(number, 10, 32)
+	if !isReply || err != nil {
+		return 0
+	}
+	return ProcessID(id)
+}
 
 // CheckFilter returns CodeInvalidName unless filter is a topic filter: "+" is a
 // whole level, "#" a whole and the last one.

@@ -22,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/directreply"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/publish"
@@ -54,6 +55,7 @@ type Broker struct {
 	ConsumerGroups *consumergroup.Service
 	Status         *status.Service
 
+	replies *directreply.Service
 	traffic *kernel.Traffic
 
 	cfg      Config
@@ -147,13 +149,14 @@ func (b *Broker) startServices() {
 		AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Transient = transient.New(transient.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
+	b.replies = directreply.New(directreply.Config{Router: router, Controller: b.Controller, Discards: discards})
 	b.Retained = retained.New(retained.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.Host,
 		Limits: cfg.Limits.Retained, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Publish = publish.New(publish.Config{
 		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
-		Tables: cfg.Tables, Discards: discards, Now: cfg.Now, Logger: b.log,
+		Replies: b.replies, Tables: cfg.Tables, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Sessions = session.New(session.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Transient: b.Transient,
@@ -167,7 +170,7 @@ func (b *Broker) startServices() {
 	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
 		b.Host.OpenProcess(ctx, id, n.VolatileConfig(id))
 	})
-	b.Controller.OnLease(b.onLease)
+	b.Controller.OnAvailable(b.onAvailable)
 }
 
 // onCatalog implements metacache.Watcher.
@@ -211,11 +214,11 @@ func (l locator) Conn(ctx context.Context, raftID string) (grpc.ClientConnInterf
 	return l.BrokerConn(ctx, raftID)
 }
 
-// errNoLease is the reason of the alarm that is on while the node has no lease.
+// errNoLease is the reason of the alarm that is on while the node has had no lease for seconds.
 var errNoLease = kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")
 
-func (b *Broker) onLease(held bool) {
-	if held {
+func (b *Broker) onAvailable(available bool) {
+	if available {
 		b.Node.Alarms.SetLeader("")
 	} else {
 		b.Node.Alarms.SetLeader(errNoLease.Detail)
@@ -307,7 +310,7 @@ func (b *Broker) Ready() error {
 	if b.clients.isClosing() {
 		return node.StoppingError()
 	}
-	if !b.Controller.HasLease() {
+	if !b.Controller.Available() {
 		return errNoLease
 	}
 	select {
@@ -428,12 +431,12 @@ func (b *Broker) close(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 	}
-	if b.Controller.HasLease() && !b.Node.Alone() {
+	if b.Controller.Available() && !b.Node.Alone() {
 		b.closeClients()
 	}
 	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	if b.Controller.HasLease() {
+	if b.Controller.Available() {
 		b.Node.TransferLeadership(leave)
 	}
 	b.cancel()
@@ -443,6 +446,7 @@ func (b *Broker) close(ctx context.Context) error {
 	b.ConsumerGroups.Close()
 	b.Publish.Close()
 	b.Retained.Close()
+	b.replies.Close()
 	b.Transient.Close()
 	b.Topology.Close()
 	b.Groups.Close()

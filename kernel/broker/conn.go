@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/consume"
+	"github.com/trivium-mq/trivium/kernel/directreply"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session"
@@ -156,6 +157,15 @@ func (c *Conn) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kern
 func (c *Conn) JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*consume.Consumer, error) {
 	return c.consumers.JoinShareGroup(spec, tag)
 }
+
+// ListenForReplies creates a direct reply-to address, which needs no permission. The caller must
+// close it.
+func (c *Conn) ListenForReplies(to directreply.Receiver) *directreply.Listener {
+	return c.b.replies.Listen(c.ID().Process(), c.Tenant().Name(), c.Counters(), to)
+}
+
+// HasReplyAddress is directreply.Service.Exists in the connection's tenant.
+func (c *Conn) HasReplyAddress(name string) bool { return c.b.replies.Exists(c.Tenant().Name(), name) }
 
 // Consumers returns the connection's consumers in the order in which they joined.
 func (c *Conn) Consumers() []*consume.Consumer { return c.consumers.List() }

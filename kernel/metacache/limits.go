@@ -77,7 +77,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 		l.DeadLetterExchange = p.DeadLetterExchange
 		l.DeadLetterKey = p.DeadLetterKey
 		l.DeadLetterAuthor = p.DeadLetterAuthor
-	case q != nil && !kernel.IsReply(t.Name):
+	case q != nil:
 		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(policy.Declared(q), q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound

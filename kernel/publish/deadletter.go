@@ -82,9 +82,14 @@ func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f
 	var m routing.Match
 	table.Route(&m, l.exchange, &msg) // a missing exchange matches nothing
 	cycle := removeCycles(&m, l.deaths)
-	if len(m.Live) > 0 && !state.Offered {
+	m.Replies = slices.DeleteFunc(m.Replies, func(name string) bool { return !s.cfg.Replies.MayExist(t.Name(), name) })
+	live := len(m.Live)+len(m.Replies) > 0
+	if live && !state.Offered {
 		state.Offered = true
 		offer(t, m.Live, nameAt(l.exchange, l.key), &l.record)
+		for _, name := range m.Replies {
+			s.cfg.Replies.Send(t.Name(), name, &l.record, nil, closed)
+		}
 	}
 	var delayed []target
 	if len(m.Delayed) > 0 {
@@ -93,7 +98,7 @@ func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f
 	switch {
 	case len(m.Topics) > 0 || len(delayed) > 0:
 		s.storeDeadLetter(l, f, i, table.Revision(), m.Topics, delayed)
-	case len(m.Live) > 0:
+	case live:
 		s.finishDeadLetter(f, i)
 	case state.Held: // even if the subscriber that it was denied has since disconnected
 		f.Hold(i)

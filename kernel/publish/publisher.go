@@ -15,8 +15,8 @@ import (
 // for concurrent use; outcomes are reported on other goroutines.
 //
 // A method that returns an error has stored nothing and reports no outcome. All of them return
-// CodePressure while an alarm is on or the node has no lease. A refusal by a leader on another
-// node is an outcome instead.
+// CodePressure while an alarm is on or the node has had no lease for seconds. A refusal by a leader
+// on another node is an outcome instead.
 type Publisher struct {
 	s        *Service
 	client   *topology.Client // nil for the broker's own $SYS messages
@@ -130,6 +130,9 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		}
 		to = p.dynamic.toExchange(table, exchange, key, r, opt)
 	}
+	if len(to.replies) > 0 {
+		to = p.existingReplies(to, opt.Mandatory)
+	}
 	if to.matched == 0 && opt.Mandatory {
 		traffic.count(0)
 		p.counters.Returned.Add(1)
@@ -192,6 +195,9 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	traffic := to.traffic
 	if to.dynamic {
 		to = p.dynamic.toName(table, name, r)
+	}
+	if len(to.replies) > 0 {
+		to = p.existingReplies(to, false)
 	}
 	if to.matched == 0 && !p.opt.Retain {
 		p.s.cfg.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})

@@ -20,11 +20,12 @@ type resolvedRoute struct {
 	delayed      []target  // one per delayed exchange; only in dynamic results
 	rewrites     []rewrite // their topics are in targets but not in partitioned
 	live         []*routing.Subscription
-	key          string // routing key or topic name
-	name         string // topic name that live subscribers see
+	replies      []string // direct reply-to addresses
+	key          string   // routing key or topic name
+	name         string   // topic name that live subscribers see
 	matched      int
 	partitioned  []*routing.Topic // all topics, if any has several partitions; nil else
-	reliableLink bool             // see transient.HasReliableLink
+	reliableLink bool             // a confirm may have to wait for other nodes
 	dynamic      bool             // it depends on the whole message, see Publisher.dynamic
 	noQueue      bool             // to the default exchange, and no queue has that name
 	revision     uint64           // of the table
@@ -44,11 +45,34 @@ func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record) []target {
 	return targets
 }
 
+func (to *resolvedRoute) addReplies(names []string) {
+	to.replies = names
+	to.matched += len(names)
+	to.reliableLink = to.reliableLink || len(names) > 0
+}
+
+// existingReplies returns a route without the reply addresses that have gone. Only with ask does it
+// wait for the answers of other nodes.
+func (p *Publisher) existingReplies(to *resolvedRoute, ask bool) *resolvedRoute {
+	tenant, replies := p.tenant.Name(), p.s.cfg.Replies
+	for _, name := range to.replies {
+		if ask && replies.Exists(tenant, name) || !ask && replies.MayExist(tenant, name) {
+			continue
+		}
+		rest := *to
+		rest.replies = slices.DeleteFunc(slices.Clone(to.replies), func(other string) bool { return other == name })
+		rest.matched--
+		to = &rest
+	}
+	return to
+}
+
 // compile builds a route from a match. key selects the partition unless the record has
 // its own key.
 func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
 	p.revision, p.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
+	p.addReplies(m.Replies)
 	p.targets = s.targets(p.revision, m.Topics, []byte(key))
 	for _, t := range m.Topics {
 		if t.Partitions > 1 {
@@ -159,7 +183,7 @@ func (s *Service) CheckDestinations(c *topology.Client, list []kernel.Destinatio
 
 // missesQueue reports whether a publish to the default exchange matched no queue.
 func missesQueue(exchange string, m *routing.Match) bool {
-	return exchange == kernel.ExchangeDefault && !slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
+	return exchange == kernel.ExchangeDefault && len(m.Replies) == 0 && !slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
 }
 
 // resolveName resolves a publish to an MQTT topic.
@@ -174,6 +198,8 @@ func (s *Service) resolveName(c *topology.Client, table *routing.Table, name str
 		}
 		if topic, ok := table.Topic(kernel.Plain, queue); ok && !topic.Internal {
 			m.Topics = []*routing.Topic{topic}
+		} else if kernel.IsReply(queue) {
+			m.Replies = []string{queue}
 		}
 	} else {
 		table.RouteName(&m, name, &routing.Message{Sender: c.Sender()})
@@ -252,6 +278,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	m := &d.match
 	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: missesQueue(exchange, m)}
 	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
+	d.to.addReplies(m.Replies)
 	if len(m.Delayed) > 0 {
 		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More)
 	}

@@ -60,7 +60,7 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 	}
 
 	p.counters.Received(1, len(r.Value))
-	if len(to.live) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
+	if len(to.live)+len(to.replies) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
 		var receipt transient.Receipt
 		if awaitsNodes {
 			receipt = j
@@ -68,6 +68,9 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (mat
 		p.message = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.origin}
 		p.feeder.Feed(p.tenant.Name(), to.live, &p.message, receipt)
 		p.message = kernel.TransientMessage{}
+		for _, name := range to.replies {
+			p.s.cfg.Replies.Send(p.tenant.Name(), name, r, receipt, p.stop)
+		}
 	}
 	if j != nil {
 		j.Release()

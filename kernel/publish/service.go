@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/directreply"
 	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/routing"
@@ -35,6 +36,7 @@ type Config struct {
 	Host       *leader.Host
 	Topology   *topology.Service
 	Transient  *transient.Service
+	Replies    *directreply.Service
 	Alarms     *alarm.Monitor
 	Tables     Tables // nil leaves stored header tables unchanged
 	Discards   *kernel.Discards
@@ -120,12 +122,12 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 // ErrNoLease refuses a publish on a node whose view of the catalog may be out of date.
 var ErrNoLease error = &kernel.Error{Code: kernel.CodePressure, Detail: "no leader is available"}
 
-// admit returns CodePressure if clients may not publish now.
+// admit returns CodePressure if clients may not publish now. It waits out a brief lapse of the lease.
 func (s *Service) admit(stop <-chan struct{}) error {
-	s.cfg.Transient.AwaitFilters(stop)
-	if !s.cfg.Controller.HasLease() {
+	if !s.cfg.Controller.AwaitRenewal(stop) {
 		return ErrNoLease
 	}
+	s.cfg.Transient.AwaitFilters(stop)
 	if !s.cfg.Alarms.Load().Any() {
 		return nil
 	}

@@ -136,6 +136,8 @@ func (m *Message) fields() []kernel.Field {
 type Match struct {
 	Topics []*Topic
 	Live   []*Subscription
+	// Replies lists the direct reply-to addresses among the keys. They need not exist.
+	Replies []string
 	// Options lists those of Topics that were reached by a binding with options.
 	Options []TopicOptions
 	// Dynamic is set if the result depends on more than the keys, so the match must be
@@ -165,6 +167,7 @@ type redirect struct {
 func (m *Match) Release() {
 	clear(m.Topics)
 	clear(m.Live)
+	clear(m.Replies)
 	clear(m.Options)
 	m.reset()
 }
@@ -172,6 +175,7 @@ func (m *Match) Release() {
 func (m *Match) reset() {
 	m.Topics = m.Topics[:0]
 	m.Live = m.Live[:0]
+	m.Replies = m.Replies[:0]
 	m.Dynamic = false
 	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
 	m.topics.reset()
@@ -351,6 +355,12 @@ func (t *Table) enter(m *Match, name string) {
 // names.
 func (t *Table) queuesNamed(m *Match, msg *Message) {
 	for i := range msg.keys() {
+		if key := msg.key(i); kernel.IsReply(key) {
+			if !slices.Contains(m.Replies, key) {
+				m.Replies = append(m.Replies, key)
+			}
+			continue
+		}
 		topic, ok := t.topics.Get(msg.key(i))
 		if ok {
 			m.addTopic(topic)

@@ -99,7 +99,7 @@ func (t *Table) Provisional() int { return t.provisional }
 
 // CountsAsQueue reports whether a topic counts toward kernel.QuotaQueues. Kafka topics do,
 // because any of them can be declared as a queue.
-func CountsAsQueue(t *kernel.Topic) bool { return t.Kind == kernel.Plain && !kernel.IsReply(t.Name) }
+func CountsAsQueue(t *kernel.Topic) bool { return t.Kind == kernel.Plain }
 
 func (t *Table) count(topic *Topic, delta int) {
 	if CountsAsQueue(topic.Topic) {

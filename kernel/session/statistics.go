@@ -45,7 +45,12 @@ func (s *Service) figures(t *metacache.Tenant, match func(topic string) bool) ([
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to collect the $SYS statistics: %v", err)
 	}
 	var processes []kernel.ProcessID
-	s.cfg.View.State().Processes(func(id kernel.ProcessID, _ string) { processes = append(processes, id) })
+	state := s.cfg.View.State()
+	state.Processes(func(id kernel.ProcessID, _ string) {
+		if !state.ProcessFenced(id) {
+			processes = append(processes, id)
+		}
+	})
 	traffic := make([]*sessionpb.Counts, len(processes))
 	_ = forEach(processes, func(i int, id kernel.ProcessID) (err error) {
 		traffic[i], err = s.peerAt(id).Traffic(ctx, q)

@@ -92,20 +92,26 @@ func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed
 	if out, err = h.subscribeAll(ctx, specs); err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(out, Subscribed.isTransient) {
+		return out, h.s.cfg.Transient.Sync(ctx)
+	}
 	for i := range specs {
 		if out[i].Err == nil && !kernel.IsShare(specs[i].Subscription.Filter) {
-			return out, h.s.cfg.Transient.Sync(ctx)
+			return out, h.s.cfg.Transient.SyncRetained(ctx)
 		}
 	}
 	return out, nil
 }
+
+// isTransient reports whether the result is a subscription that is fed from memory.
+func (s Subscribed) isTransient() bool { return s.Err == nil && s.Consumer == nil }
 
 // Resubscribe is Subscribe for the subscriptions of Resume, which are stored again only if their
 // share groups are missing or no longer permitted. It waits only briefly for other nodes, because
 // clients often resume when one has failed.
 func (h *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
 	out, err := h.subscribeAll(ctx, specs)
-	if slices.ContainsFunc(out, func(s Subscribed) bool { return s.Err == nil && s.Consumer == nil }) {
+	if slices.ContainsFunc(out, Subscribed.isTransient) {
 		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
 		defer cancel()
 		_ = h.s.cfg.Transient.Sync(ctx) // a slow node learns the filters later

@@ -29,9 +29,6 @@ func (s *Service) Browse(c *topology.Client, addr kernel.ShareGroupAddress) (*Br
 			return nil, err
 		}
 	}
-	if kernel.IsReply(addr.Topic) {
-		return nil, topology.NoTopic(addr.Topic)
-	}
 	topic, err := c.TopicOf(addr)
 	if err != nil {
 		return nil, err

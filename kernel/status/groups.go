@@ -65,7 +65,7 @@ func (s *Service) Queues(tenants ...string) []ShareGroup {
 func (s *Service) groups(want func(kernel.ShareGroupAddress) bool) (list []ShareGroup) {
 	state := s.cfg.View.State()
 	state.Groups(func(g *catalog.ShareGroup) {
-		if !want(g.Address) || kernel.IsReply(g.Address.Topic) {
+		if !want(g.Address) {
 			return
 		}
 		if topic, ok := state.TopicByID(g.Topic); ok {
@@ -78,7 +78,7 @@ func (s *Service) groups(want func(kernel.ShareGroupAddress) bool) (list []Share
 // Group returns the share group at an address.
 func (s *Service) Group(addr kernel.ShareGroupAddress) (ShareGroup, bool) {
 	topic, g := metacache.Lookup(s.cfg.View.State(), addr)
-	if g == nil || kernel.IsReply(addr.Topic) {
+	if g == nil {
 		return ShareGroup{}, false
 	}
 	return newGroup(g, topic), true

@@ -154,7 +154,7 @@ func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
 	for _, g := range store.Groups() {
 		addr := g.Spec.Address
-		if _, isRoute := addr.Route(); isRoute || kernel.IsReply(addr.Topic) {
+		if _, isRoute := addr.Route(); isRoute {
 			continue
 		}
 		ready, held, consumers, _, _ := store.Stats(g.ID)

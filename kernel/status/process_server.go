@@ -68,12 +68,11 @@ func (v *processServer) Connections(_ context.Context, req *statuspb.Connections
 		}
 		if req.Consumers {
 			for _, m := range consumers {
-				if addr, opt := m.Address(), m.Options(); !kernel.IsReply(addr.Topic) {
-					x.Consumers = append(x.Consumers, &statuspb.Consumer{
-						Address: kernelpb.NewGroupAddress(addr), Tag: []byte(opt.Tag), Channel: int32(opt.Channel), Prefetch: int32(opt.Prefetch),
-						AutoSettle: opt.AutoSettle, Exclusive: opt.Exclusive, Pull: opt.Pull, Arguments: catalogpb.NewArguments(opt.Arguments),
-					})
-				}
+				addr, opt := m.Address(), m.Options()
+				x.Consumers = append(x.Consumers, &statuspb.Consumer{
+					Address: kernelpb.NewGroupAddress(addr), Tag: []byte(opt.Tag), Channel: int32(opt.Channel), Prefetch: int32(opt.Prefetch),
+					AutoSettle: opt.AutoSettle, Exclusive: opt.Exclusive, Pull: opt.Pull, Arguments: catalogpb.NewArguments(opt.Arguments),
+				})
 			}
 		}
 		out.Connections = append(out.Connections, x)

@@ -16,9 +16,11 @@ import (
 const (
 	// queryTimeout limits the wait for a node that answered its last call.
 	queryTimeout = 3 * time.Second
-	// retryTimeout limits the wait for a node that did not, and for a group without a leader.
-	// The background poll always waits for queryTimeout, so a slow node does not stay excluded.
+	// retryTimeout limits the wait for a node that did not or is fenced, and for a group without a
+	// leader. The background poll always waits for queryTimeout, so a slow node does not stay excluded.
 	retryTimeout = 100 * time.Millisecond
+	// usageTimeout limits the wait of a new connection or channel for the nodes' quota figures.
+	usageTimeout = time.Second
 	// maxRows limits the objects in one call, so that a long listing does not look like a failure.
 	maxRows = 1000
 )
@@ -29,7 +31,9 @@ type patientKey struct{}
 // WithTimeout limits a query at loc to the time that a listing waits for it.
 func (s *Service) WithTimeout(ctx context.Context, loc kernel.Location) (context.Context, context.CancelFunc) {
 	node, _, _ := s.cfg.Router.Locate(loc)
-	if _, failing := s.failing.Load(node); node == "" || failing && ctx.Value(patientKey{}) == nil {
+	_, failing := s.failing.Load(node)
+	failing = failing || s.cfg.View.State().ProcessFenced(loc.Process)
+	if node == "" || failing && ctx.Value(patientKey{}) == nil {
 		return context.WithTimeout(ctx, retryTimeout)
 	}
 	return context.WithTimeout(ctx, queryTimeout)

@@ -5,8 +5,7 @@
 // samples its own counters, so that all nodes report the same rates. A query asks the owners in
 // parallel, waits briefly, and marks what is missing.
 //
-// Nothing here checks permissions, except Browse. Direct reply-to queues are omitted, because
-// their names are secret.
+// Nothing here checks permissions, except Browse.
 package status
 
 import (

@@ -29,7 +29,7 @@ func (t *Topic) Length() (n int64) {
 func (s *Service) Topics(want func(*kernel.Topic) bool) (list []Topic) {
 	state := s.cfg.View.State()
 	state.Topics(func(t *kernel.Topic) {
-		if want(t) && !kernel.IsReply(t.Name) {
+		if want(t) {
 			list = append(list, Topic{Topic: t, Groups: state.GroupCount(t.ID)})
 		}
 	})
@@ -43,7 +43,7 @@ func (s *Service) Topics(want func(*kernel.Topic) bool) (list []Topic) {
 func (s *Service) Topic(tenant string, kind kernel.TopicKind, name string) (Topic, bool) {
 	state := s.cfg.View.State()
 	t, ok := state.Topic(tenant, kind, name)
-	if !ok || kernel.IsReply(name) {
+	if !ok {
 		return Topic{}, false
 	}
 	return Topic{Topic: t, Groups: state.GroupCount(t.ID)}, true

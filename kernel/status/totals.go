@@ -37,7 +37,7 @@ type Totals struct {
 func (s *Service) Totals(ctx context.Context) Totals {
 	t := s.collectTotals(ctx, &statuspb.TotalsRequest{Exact: true, Past: true})
 	s.cfg.View.State().Groups(func(g *catalog.ShareGroup) {
-		if !g.Address.IsPrivate() && !kernel.IsReply(g.Address.Topic) {
+		if !g.Address.IsPrivate() {
 			t.Queues++
 		}
 	})

@@ -39,8 +39,12 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		if err != nil {
 			return err
 		}
-		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil || ch.state.HasBinding(&binding) {
+		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil {
 			return err
+		}
+		if ch.state.HasBinding(&binding) {
+			ch.found(bindingKey(&binding))
+			return nil
 		}
 		if limit := c.s.cfg.Limits.Bindings; c.tenant.Table().Bindings() >= limit {
 			return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "too many bindings in the vhost (limit %d)", limit)

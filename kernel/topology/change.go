@@ -39,7 +39,7 @@ type change struct {
 }
 
 // update runs fn, possibly several times, and commits its operations. It returns once every
-// node with a lease has applied them, and also waits if there are none.
+// node with a lease has applied them, and also waits if there are none; see change.found.
 func (s *Service) update(ctx context.Context, tenant *metacache.Tenant, fn func(*change) error) error {
 	var ch change
 	defer func() { s.placer.release(ch.created) }()

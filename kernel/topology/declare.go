@@ -25,9 +25,8 @@ type QueueSpec struct {
 	// CodePrecondition if a subscription already created the group.
 	Start     kernel.Position
 	Arguments []kernel.Argument // all arguments; see comparedArguments
-	// Generated means that the broker generated Name, as kernel.ReplyName does. A reserved name
-	// is then allowed.
-	Generated bool
+
+	generated bool // the broker generated Name, which may therefore be reserved
 }
 
 // TakesDefaultType reports whether the tenant's default type applies if the declaration
@@ -64,7 +63,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
 	}
 	if q.Name == "" {
-		q.Name, q.Generated = generateName(), true
+		q.Name, q.generated = generateName(), true
 	}
 	name, addr := q.Name, kernel.QueueAddress(c.tenant.Name(), q.Name)
 	if kernel.IsShare(name) {
@@ -82,12 +81,19 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	return info, err
 }
 
+// newQueueWait bounds the wait for the leader of a new topic, which may have failed. The counts
+// are known without it.
+const newQueueWait = 250 * time.Millisecond
+
 // declare makes one attempt at DeclareQueue.
 func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec) (QueueInfo, error) {
-	var existed bool
+	var existed, empty bool
 	err := c.s.update(ctx, c.tenant, func(ch *change) error {
 		addr = c.resolveQueue(ch.state, addr)
-		_, existed = findGroup(ch.state, addr)
+		var g shareGroup
+		g, existed = findGroup(ch.state, addr)
+		empty = g.topic == nil
+		ch.found(topicKey(addr.Tenant, addr.Topic), groupKey(addr))
 		if addr.IsOwn() {
 			return c.declareOwn(ch, q)
 		}
@@ -99,9 +105,14 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 	if err != nil {
 		return QueueInfo{}, err
 	}
+	if empty {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, newQueueWait)
+		defer cancel()
+	}
 	info, err := c.queueInfo(ctx, name, addr)
-	if err = closedIfMissing(err); err == errClosed && !existed {
-		// The queue was created and deleted since. Another attempt would undo that deletion.
+	if err = closedIfMissing(err); err == errClosed && !existed || empty && kernel.Unserved(err) {
+		// After errClosed the queue was created and deleted since. Another attempt would undo that.
 		return QueueInfo{Name: name, Type: q.Type}, nil
 	}
 	return info, err
@@ -130,7 +141,7 @@ func (c *Client) parseDeclaredShare(q *QueueSpec) (kernel.ShareGroupAddress, err
 // declareOwn declares a queue under its plain name.
 func (c *Client) declareOwn(ch *change, q *QueueSpec) error {
 	t, exists := ch.topic(q.Name)
-	if !exists && !q.Generated { // an existing queue may have a reserved name
+	if !exists && !q.generated { // an existing queue may have a reserved name
 		if err := kernel.CheckNewName("queue", q.Name); err != nil {
 			return err
 		}

@@ -53,6 +53,7 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 	return c.change(func(ch *change) error {
 		ch.lock(lockExchange, x.Name)
 		if old, ok := ch.exchange(x.Name); ok {
+			ch.found(exchangeKey(x.Tenant, x.Name), exchangeKey(x.Tenant, kernel.ExchangeDefault))
 			return sameExchange(old, &x)
 		}
 		if err := cmp.Or(kernel.CheckNewName("exchange", x.Name), c.allowAlternate(&x)); err != nil {

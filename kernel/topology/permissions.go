@@ -147,14 +147,13 @@ func (c *Client) AllowTag(tags ...string) error {
 	return c.denied(&denial{kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names), names})
 }
 
-// Allow returns CodeAccessRefused unless the user may perform the action. Reply queues need
-// no permission, because only their connection can use them.
+// Allow returns CodeAccessRefused unless the user may perform the action.
 func (c *Client) Allow(act kernel.Action, kind, name string) error {
 	return c.denied(c.check(act, kind, name))
 }
 
 func (c *Client) check(act kernel.Action, kind, name string) error {
-	if c.May(act, kind, name) || kind == KindQueue && kernel.IsReply(name) {
+	if c.May(act, kind, name) {
 		return nil
 	}
 	return c.refused(act.String(), kind, name)
@@ -170,7 +169,7 @@ func (c *Client) refused(permission, kind, name string) error {
 
 // AllowAny requires any one permission, for passive declares.
 func (c *Client) AllowAny(kind, name string) error {
-	if c.MayAny(kind, name) || kind == KindQueue && kernel.IsReply(name) {
+	if c.MayAny(kind, name) {
 		return nil
 	}
 	return c.denied(c.refused("any", kind, name))
@@ -247,7 +246,7 @@ func (c *Client) AllowReply(queue string) error {
 func (c *Client) AllowGroup(addr kernel.ShareGroupAddress) error { return c.denied(c.checkGroup(addr)) }
 
 func (c *Client) checkGroup(addr kernel.ShareGroupAddress) error {
-	if err := c.check(kernel.Read, KindQueue, metacache.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
+	if err := c.check(kernel.Read, KindQueue, metacache.QueueName(addr)); err != nil {
 		return err
 	}
 	return c.checkTopic(addr.Kind, addr.Topic)

@@ -81,6 +81,8 @@ type Service struct {
 	background sync.WaitGroup
 	placer     placer
 	cleanup    cleanupState
+	recent     recentChanges
+	unwatch    func()
 	producers  struct {
 		mu        sync.Mutex
 		next, end int64
@@ -94,6 +96,10 @@ func New(cfg Config) *Service {
 	s.limitLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cleanup.wake = make(chan struct{}, 1)
+	s.recent.synced = cfg.Controller.Synced
+	s.recent.revisions = make(map[objectKey]uint64)
+	s.unwatch = s.view.Watch(s.recent.watch)
+	s.recent.watch(nil, s.view.State(), nil)
 	cfg.Host.OnIdle(s.deleteIdle)
 	s.background.Go(s.runCleanup)
 	return s
@@ -102,6 +108,7 @@ func New(cfg Config) *Service {
 // Close cancels pending changes and stops the background work. Clients that close afterwards
 // do not wait: their exclusive queues end with the process.
 func (s *Service) Close() {
+	s.unwatch()
 	s.cancel()
 	s.background.Wait()
 }

@@ -70,6 +70,7 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 		}
 		g, _ = findGroup(ch.state, addr)
 	}
+	ch.found(topicKey(addr.Tenant, addr.Topic), groupKey(addr))
 	if addr.IsSession() {
 		return nil
 	}

@@ -156,7 +156,9 @@ func (s *Service) syncAll(ctx context.Context) {
 		}
 	})
 	state.Processes(func(id kernel.ProcessID, _ string) {
-		wg.Go(func() { s.sync(ctx, kernel.Location{Process: id}) })
+		if !state.ProcessFenced(id) {
+			wg.Go(func() { s.sync(ctx, kernel.Location{Process: id}) })
+		}
 	})
 	wg.Wait()
 }

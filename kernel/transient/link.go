@@ -32,6 +32,7 @@ const (
 // the messages they miss are counted and reported.
 type link struct {
 	s       *Service
+	owner   kernel.ProcessID // this node's process; the next one starts new links
 	process kernel.ProcessID
 	cancel  context.CancelFunc
 	wake    chan struct{}            // there is something to send
@@ -41,7 +42,9 @@ type link struct {
 	mu       sync.Mutex
 	up       bool     // the stream works
 	version  uint64   // of the latest Update
-	fetched  uint64   // the filters were current under this Service.lease
+	fetched  bool     // the routing tables have the filters of an Update
+	routed   uint64   // the version of that Update
+	overdue  bool     // a wait for filters has timed out since then
 	queue    []*batch // unacknowledged, oldest first
 	sent     int      // batches of queue that were sent
 	bytes    int
@@ -59,7 +62,6 @@ type remoteFilter struct {
 type batch struct {
 	transientpb.Batch
 	bytes    int
-	lease    uint64 // Service.lease before the batch was sent
 	notes    []note // one for each message
 	receipts []Receipt
 }
@@ -70,10 +72,10 @@ type note struct {
 	reliable bool
 }
 
-func (s *Service) startLink(self string, process kernel.ProcessID) *link {
+func (s *Service) startLink(self string, owner, process kernel.ProcessID) *link {
 	ctx, cancel := context.WithCancel(s.ctx)
 	l := &link{
-		s: s, process: process, cancel: cancel, wake: make(chan struct{}, 1),
+		s: s, owner: owner, process: process, cancel: cancel, wake: make(chan struct{}, 1),
 		filters: make(map[uint64]*remoteFilter), lost: make(map[uint64]struct{}),
 	}
 	s.running.Go(func() { l.run(ctx, self) })
@@ -128,9 +130,7 @@ func (l *link) tail() *batch {
 		l.queue = append(l.queue, &batch{})
 		kernel.Signal(l.wake)
 	}
-	b := l.queue[len(l.queue)-1]
-	b.lease = l.s.lease.Load()
-	return b
+	return l.queue[len(l.queue)-1]
 }
 
 // send queues a message. If the link is full, a reliable message waits until stop is closed;
@@ -240,6 +240,7 @@ func (l *link) read(ctx context.Context, stream transientpb.Transient_FeedClient
 			l.dropStaleFilters()
 			first = false
 		}
+		l.setRouted(u.Version)
 		l.acknowledge(int(u.Delivered))
 		if u.Version > answered {
 			answered = u.Version
@@ -318,17 +319,12 @@ func (l *link) acknowledge(n int) {
 	for _, b := range done {
 		l.bytes -= b.bytes
 	}
-	fetched := l.fetched < done[n-1].lease
-	l.fetched = max(l.fetched, done[n-1].lease)
 	l.watchdog.Stop()
 	if len(l.queue) > 0 {
 		l.watchdog.Reset(ackTimeout)
 	}
 	l.mu.Unlock()
 	l.release(done)
-	if fetched {
-		l.s.changed.Broadcast()
-	}
 }
 
 // reset discards the batches of a stream that has ended, and reports whether it had worked.
@@ -364,13 +360,25 @@ func (l *link) release(batches []*batch) {
 	clear(batches)
 }
 
-// fetch reports whether the filters were current at some time under a lease. If not, it queues
-// a batch, whose acknowledgement follows all earlier changes.
-func (l *link) fetch(lease uint64) bool {
+// setRouted records that the routing tables have a version of the filters.
+func (l *link) setRouted(version uint64) {
+	l.mu.Lock()
+	advanced := !l.fetched || version > l.routed
+	l.fetched = true
+	l.routed = version
+	l.overdue = false
+	l.mu.Unlock()
+	if advanced {
+		l.s.changed.Broadcast()
+	}
+}
+
+// lacks reports whether publishers must wait for a version of the filters. With giveUp, they do
+// not wait for this link again until it works.
+func (l *link) lacks(version uint64, giveUp bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.fetched < lease && l.up {
-		l.tail()
-	}
-	return l.fetched >= lease
+	lacks := !l.overdue && (!l.fetched || l.routed < version)
+	l.overdue = l.overdue || lacks && giveUp
+	return lacks
 }

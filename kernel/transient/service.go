@@ -11,6 +11,7 @@ package transient
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -43,13 +44,15 @@ type Service struct {
 	cancel  context.CancelFunc
 	unwatch func()
 	running sync.WaitGroup
-	wake    chan struct{}   // the processes or the lease have changed
+	wake    chan struct{}   // the processes or wanted have changed
 	changed kernel.Notifier // another node has made progress, or ready was set
 	ids     atomic.Uint64   // of entries in routing tables
 
-	// lease counts the changes of the node's lease, from 1. ready equals it once the node has
-	// fetched the other nodes' filters under the current lease.
-	lease, ready atomic.Uint64
+	// wanted counts the events after which this node may lack filters: its own registration and
+	// the announcements of others. ready equals it once the node has those filters.
+	wanted, ready atomic.Uint64
+	announcedAt   atomic.Uint64 // catalog revision of the latest announcement
+	announcer     announcer
 
 	mu      sync.Mutex
 	filters map[filterKey]*filter
@@ -66,29 +69,33 @@ func New(cfg Config) *Service {
 		sources: make(map[string]*source), links: make(map[kernel.ProcessID]*link),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.lease.Store(1)
-	s.unwatch = cfg.View.Watch(func(_, _ *catalog.State, changes []catalog.Op) {
-		for _, op := range changes {
-			switch op.(type) {
-			case catalog.RegisterProcess, catalog.EndProcess:
-				kernel.Signal(s.wake)
-			}
-		}
-		if changes == nil {
-			kernel.Signal(s.wake)
-		}
-	})
+	s.announcer.turn = make(chan struct{}, 1)
+	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
 		cfg.Router.Register(ctx, kernel.Location{Process: id}, &transientpb.Transient_ServiceDesc, server{s, ctx})
-		kernel.Signal(s.wake)
-	})
-	cfg.Controller.OnLease(func(bool) {
-		s.lease.Add(1)
-		s.changed.Broadcast()
+		s.wanted.Add(1)
 		kernel.Signal(s.wake)
 	})
 	s.running.Go(s.run)
 	return s
+}
+
+// watch implements metacache.Watcher.
+func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
+	announced := changes == nil
+	for _, op := range changes {
+		switch op := op.(type) {
+		case catalog.RegisterProcess, catalog.EndProcess:
+			kernel.Signal(s.wake)
+		case catalog.PutValue:
+			announced = announced || strings.HasPrefix(op.Key, announcementPrefix)
+		}
+	}
+	if announced {
+		s.announcedAt.Store(after.Revision())
+		s.wanted.Add(1)
+		kernel.Signal(s.wake)
+	}
 }
 
 // Close ends the links. Messages that they still hold are counted as discarded.
@@ -98,13 +105,13 @@ func (s *Service) Close() {
 	s.running.Wait()
 }
 
-// run keeps a link to every other process, and fetches their filters for each new lease.
+// run keeps a link to every other process, and fetches their filters when they are wanted.
 func (s *Service) run() {
 	for fetched := uint64(0); ; {
 		s.updateLinks()
-		if lease := s.lease.Load(); lease != fetched && s.cfg.Controller.HasLease() {
-			fetched = lease
-			s.running.Go(func() { s.fetchFilters(lease) })
+		if wanted := s.wanted.Load(); wanted != fetched {
+			fetched = wanted
+			s.running.Go(func() { s.fetchFilters(wanted) })
 		}
 		select {
 		case <-s.wake:
@@ -132,6 +139,7 @@ func (s *Service) peers() (self string, others map[kernel.ProcessID]string) {
 }
 
 func (s *Service) updateLinks() {
+	owner := s.cfg.Controller.Process()
 	self, others := s.peers()
 	if self == "" {
 		return
@@ -139,14 +147,14 @@ func (s *Service) updateLinks() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, l := range s.links {
-		if others[id] == "" {
+		if others[id] == "" || l.owner != owner {
 			l.cancel()
 			delete(s.links, id)
 		}
 	}
 	for id := range others {
 		if s.links[id] == nil {
-			s.links[id] = s.startLink(self, id)
+			s.links[id] = s.startLink(self, owner, id)
 		}
 	}
 }

@@ -2,28 +2,37 @@ package transient
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 const (
-	// syncTimeout bounds a wait for the other nodes. It exceeds a lease, after which a node that
-	// has failed is no longer waited for.
+	// syncTimeout bounds a wait for the other nodes. It exceeds an election and a lease, after
+	// which a node that has failed is no longer waited for.
 	syncTimeout = 10 * time.Second
-	// leasePoll is how often such a wait asks which nodes still have a lease.
-	leasePoll = 50 * time.Millisecond
+	// latePoll is the time after which a node that has not answered is late, and how often a wait
+	// then asks whether it has failed.
+	latePoll = 100 * time.Millisecond
 	// barrierWait bounds a wait for retained publishes.
 	barrierWait = 5 * time.Second
 )
 
 // Sync returns once every node with a lease routes to this node's subscriptions, and has
-// completed the retained publishes that it routed before. A new subscriber, durable or not,
-// therefore gets each of them from its subscription or from the retained messages. Sync fails
-// with CodeUnavailable after 10 seconds.
-func (s *Service) Sync(ctx context.Context) error {
+// completed the retained publishes that it routed before. A new subscriber therefore gets each of
+// them from its subscription or from the retained messages. Sync fails with CodeUnavailable after
+// 10 seconds.
+func (s *Service) Sync(ctx context.Context) error { return s.sync(ctx, true) }
+
+// SyncRetained is Sync for durable subscriptions, which the other nodes know from the catalog. It
+// does not wait again for a node that the change of the catalog has waited for in vain.
+func (s *Service) SyncRetained(ctx context.Context) error { return s.sync(ctx, false) }
+
+func (s *Service) sync(ctx context.Context, filters bool) error {
 	s.mu.Lock()
 	s.version++
 	version := s.version
@@ -34,95 +43,73 @@ func (s *Service) Sync(ctx context.Context) error {
 	if err := s.Retains.wait(ctx); err != nil {
 		return err
 	}
-	return s.awaitPeers(ctx, func(_ kernel.ProcessID, node string) (done, connected bool) {
-		src := s.sources[node]
-		return src != nil && src.synced >= version, src != nil
-	})
-}
-
-// AwaitFilters returns once this node knows the filters of the others, which it must before it
-// publishes, or when stop is closed. It waits only just after the node has got a lease, for at
-// most 10 seconds, and otherwise costs two atomic loads.
-func (s *Service) AwaitFilters(stop <-chan struct{}) {
-	for s.ready.Load() != s.lease.Load() {
-		changed := s.changed.Wait()
-		if s.ready.Load() == s.lease.Load() || !s.cfg.Controller.HasLease() {
-			return
-		}
-		select {
-		case <-changed:
-		case <-stop:
-			return
-		case <-s.ctx.Done():
-			return
-		}
-	}
-}
-
-// fetchFilters ends AwaitFilters for a lease. No Sync has waited for this node while it had none.
-func (s *Service) fetchFilters(lease uint64) {
-	err := s.awaitPeers(s.ctx, func(id kernel.ProcessID, _ string) (done, connected bool) {
-		l := s.links[id]
-		return l != nil && l.fetch(lease), false
-	})
-	if err != nil && s.ctx.Err() == nil {
-		s.cfg.Logger.Warn().Err(err).Msg("failed to fetch the non-durable subscriptions of another node; they miss this node's messages until it is reachable")
-	}
-	for old := s.ready.Load(); old < lease && !s.ready.CompareAndSwap(old, lease); {
-		old = s.ready.Load()
-	}
-	s.changed.Broadcast()
-}
-
-// awaitPeers waits until every other process is done or has no lease. check runs under s.mu.
-// The leases are asked for only when a process is late or not connected.
-func (s *Service) awaitPeers(ctx context.Context, check func(id kernel.ProcessID, node string) (done, connected bool)) error {
 	_, waiting := s.peers()
 	if len(waiting) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	poll := time.NewTicker(leasePoll)
-	defer poll.Stop()
-	for first, ask := true, false; ; first = false {
-		changed, late := s.changed.Wait(), ""
+	// The search for failed nodes runs beside the wait, because the nodes may answer meanwhile.
+	failed := make(chan []kernel.ProcessID)
+	late := time.AfterFunc(latePoll, func() { s.findFailed(ctx, version, filters, failed) })
+	defer late.Stop()
+	for {
+		changed := s.changed.Wait()
+		state := s.cfg.Controller.State()
 		s.mu.Lock()
-		for id, node := range waiting {
-			done, connected := check(id, node)
-			if done {
-				delete(waiting, id)
-				continue
-			}
-			late, ask = node, ask || first && !connected
-		}
+		maps.DeleteFunc(waiting, func(id kernel.ProcessID, node string) bool {
+			src := s.sources[node]
+			return src != nil && src.synced >= version || state.ProcessEnded(id)
+		})
 		s.mu.Unlock()
-		if ask && len(waiting) > 0 {
-			s.keepLeased(ctx, waiting)
-		}
-		ask = false
 		if len(waiting) == 0 {
 			return nil
 		}
+		if allFenced(state, waiting) && late.Stop() {
+			late.Reset(0)
+		}
 		select {
 		case <-changed:
-		case <-poll.C:
-			ask = true
+		case ids := <-failed:
+			maps.DeleteFunc(waiting, func(id kernel.ProcessID, _ string) bool { return slices.Contains(ids, id) })
 		case <-ctx.Done():
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "node %s did not respond", late)
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "node %s did not respond", slices.Min(slices.Collect(maps.Values(waiting))))
 		}
 	}
 }
 
-// keepLeased removes the processes that have no lease. It removes none while the controller is
-// unavailable, and does not wait for it, because the processes may respond meanwhile.
-func (s *Service) keepLeased(ctx context.Context, processes map[kernel.ProcessID]string) {
-	ctx, cancel := context.WithTimeout(ctx, 10*leasePoll)
-	defer cancel()
-	leased, err := s.cfg.Controller.Leased(ctx)
+func allFenced(state *catalog.State, processes map[kernel.ProcessID]string) bool {
 	for id := range processes {
-		if err == nil && !slices.Contains(leased, id) {
-			delete(processes, id)
+		if !state.ProcessFenced(id) {
+			return false
+		}
+	}
+	return true
+}
+
+// findFailed sends the processes that a Sync need not wait for, repeatedly until ctx ends. With
+// filters, it sends none before the announcement of the version is complete. Without, the
+// announcement only gives a failed process a change to miss.
+func (s *Service) findFailed(ctx context.Context, version uint64, filters bool, failed chan<- []kernel.ProcessID) {
+	for announce := filters; ; announce = true {
+		var revision uint64
+		var err error
+		var ids []kernel.ProcessID
+		if announce {
+			revision, err = s.announceVersion(ctx, version)
+		}
+		if err == nil {
+			ids, _ = s.cfg.Controller.Lagging(ctx, revision) // none after an error
+		}
+		select {
+		case failed <- ids:
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-time.After(latePoll):
+		case <-ctx.Done():
+			return
 		}
 	}
 }

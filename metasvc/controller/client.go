@@ -5,8 +5,8 @@
 // with a conflicting lock was committed after the revision that the node read.
 //
 // A change completes when every process with a lease has applied it. A process with a lease
-// therefore sees all completed changes in its own replica. The controller ends a process that
-// stays without a lease.
+// therefore sees all completed changes in its own replica. The controller fences a process that
+// does not renew its lease, and later ends it. docs/internals/architecture.md has the rules.
 package controller
 
 import (
@@ -27,28 +27,31 @@ import (
 
 // Defaults of Config.
 const (
-	DefaultLease = 5 * time.Second
+	DefaultLease = time.Second
 	DefaultGrace = 10 * time.Second
 )
 
-// LeaseFor returns a lease duration that is longer than a controller election, so that a controller
-// failure does not block publishes on the other nodes. A follower takes up to three heartbeat
-// timeouts to detect a failed leader, and a split vote takes two more.
-func LeaseFor(heartbeat time.Duration) time.Duration { return max(DefaultLease, 6*heartbeat) }
+// LeaseFor returns the lease duration for a Raft heartbeat timeout.
+func LeaseFor(heartbeat time.Duration) time.Duration { return max(DefaultLease, 2*heartbeat) }
 
 // Config configures a Client. Lease must be the same on all nodes.
 type Config struct {
 	Catalog *metasvc.Catalog
 	Router  *rpc.Router
 	Node    string // this node's Raft ID
-	// Lease is the duration of a lease, and Grace the time from its expiry to the end of the
-	// process. Zero selects the default.
+	// Lease is the duration of a lease, and Grace the time from when a node becomes unavailable
+	// to the end of its process. Zero selects the default.
 	Lease, Grace time.Duration
 	// OnEnded is called after the cluster has ended this node's process and the node has
 	// registered as id, before it gets a lease again. It may be nil.
 	OnEnded func(id kernel.ProcessID)
 	Logger  zerolog.Logger
 }
+
+// outage returns the time after its last renewal at which a node becomes unavailable. It is longer
+// than an election: a follower takes up to three heartbeat timeouts to detect a failed leader, and
+// a split vote takes two more.
+func (cfg *Config) outage() time.Duration { return max(5*time.Second, 3*cfg.Lease) }
 
 // Client is a node's access to the controller. It also runs the controller while the node
 // leads the catalog. It is safe for concurrent use.
@@ -58,8 +61,9 @@ type Client struct {
 	locks  lockQueue     // keeps this node's commands from conflicting with each other
 	synced atomic.Uint64 // a revision that every process with a lease has applied
 
-	lease   lease
-	process atomic.Uint32
+	lease      lease
+	process    atomic.Uint32
+	registered atomic.Uint64 // the revision that registered the process
 
 	mu         sync.Mutex      // held while the onProcess callbacks run
 	processCtx context.Context // ends with the process; nil before the first registration
@@ -72,7 +76,7 @@ type Client struct {
 func New(cfg Config) *Client {
 	cfg.Lease, cfg.Grace = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Grace, DefaultGrace)
 	c := &Client{cfg: cfg, remote: controllerpb.NewControllerClient(cfg.Router.At(kernel.Location{}))}
-	c.lease.init()
+	c.lease.init(&c.cfg)
 	c.stopService = spawn(c.serve)
 	c.stopProcess = spawn(c.runProcesses)
 	return c

@@ -34,6 +34,13 @@ type testCluster struct {
 	mu sync.Mutex
 	// afterCommit is called after a remote Commit has run. If it returns true, the response is lost.
 	afterCommit func() bool
+	links       map[[2]*testNode]linkFault // by caller and callee
+}
+
+// linkFault is what happens to the calls from one node to another.
+type linkFault struct {
+	cut   bool
+	delay time.Duration // of the response
 }
 
 type testNode struct {
@@ -51,7 +58,7 @@ type testNode struct {
 
 // newCluster returns once every node has a lease.
 func newCluster(t *testing.T, size int) *testCluster {
-	c := &testCluster{t: t}
+	c := &testCluster{t: t, links: make(map[[2]*testNode]linkFault)}
 	var servers []raftgroup.Server
 	for i := range size {
 		n := &testNode{cluster: c, id: fmt.Sprint("n", i)}
@@ -116,6 +123,21 @@ func (c *testCluster) await(what string, done func() bool) {
 	}
 }
 
+// pass lets fake time pass.
+func (c *testCluster) pass(d time.Duration) { <-time.After(d) }
+
+func (c *testCluster) link(from, to *testNode) linkFault {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.links[[2]*testNode{from, to}]
+}
+
+func (c *testCluster) setLink(from, to *testNode, f linkFault) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.links[[2]*testNode{from, to}] = f
+}
+
 // roles waits for a reachable leader and returns it with the other nodes.
 func (c *testCluster) roles() (leader *testNode, others []*testNode) {
 	c.await("the catalog has a leader", func() bool {
@@ -160,7 +182,11 @@ func (n *testNode) rejoin() {
 }
 
 // Locate implements rpc.Cluster. Like a real node, it also learns the leader without replication.
-func (n *testNode) Locate(kernel.Location) (node string, gone bool) {
+func (n *testNode) Locate(l kernel.Location) (node string, gone bool) {
+	if state := n.catalog.State(); l.Process != 0 {
+		node, _ = state.Process(l.Process)
+		return node, state.ProcessEnded(l.Process)
+	}
 	for _, peer := range n.cluster.nodes {
 		if peer.catalog.Ready() == nil && !peer.noCalls.Load() {
 			return peer.id, false
@@ -178,8 +204,8 @@ func (n *testNode) Changed() <-chan struct{} {
 // Conn implements rpc.Cluster.
 func (n *testNode) Conn(_ context.Context, id string) (grpc.ClientConnInterface, error) {
 	for _, peer := range n.cluster.nodes {
-		if peer.id == id && !n.noCalls.Load() {
-			return testConn{to: peer}, nil
+		if peer.id == id && !n.noCalls.Load() && !peer.noCalls.Load() && !n.cluster.link(n, peer).cut {
+			return testConn{to: peer, delay: n.cluster.link(n, peer).delay}, nil
 		}
 	}
 	return nil, fmt.Errorf("no route to %s", id)
@@ -188,13 +214,21 @@ func (n *testNode) Conn(_ context.Context, id string) (grpc.ClientConnInterface,
 // testConn passes unary calls to another node's router.
 type testConn struct {
 	grpc.ClientConnInterface
-	to *testNode
+	to    *testNode
+	delay time.Duration
 }
 
 func (c testConn) Invoke(ctx context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	ctx = grpc.NewContextWithServerTransportStream(metadata.NewIncomingContext(ctx, md), testMethod{name: method})
 	err := c.to.router.Handle(nil, testStream{ctx: ctx, req: req.(proto.Message), reply: reply.(proto.Message)})
+	if c.delay > 0 {
+		select {
+		case <-time.After(c.delay):
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		}
+	}
 	c.to.cluster.mu.Lock()
 	after := c.to.cluster.afterCommit
 	c.to.cluster.mu.Unlock()

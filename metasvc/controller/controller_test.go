@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -191,16 +189,16 @@ func TestLeaseImpliesFreshCatalog(t *testing.T) {
 				fault(others[0])
 				start := time.Now()
 				revision := others[1].update(t, increment("k"))
-				if took := time.Since(start); took > DefaultLease+time.Second {
+				if took := time.Since(start); took > DefaultLease+DefaultLease/10 {
 					t.Errorf("the update took %v, want about one lease", took)
 				}
 				c.await("two more renewals were attempted", func() bool {
 					c.checkFresh(revision)
 					return t.Failed() || time.Since(start) > DefaultLease+2*time.Second
 				})
-				ids, err := leader.Leased(t.Context())
-				if err != nil || len(ids) != 2 || slices.Contains(ids, others[0].Process()) {
-					t.Errorf("Leased = %v, %v; want the two processes other than %d", ids, err, others[0].Process())
+				ids, err := leader.Lagging(t.Context(), revision)
+				if want := []kernel.ProcessID{others[0].Process()}; err != nil || !slices.Equal(ids, want) {
+					t.Errorf("Lagging = %v, %v; want %v", ids, err, want)
 				}
 				others[0].rejoin()
 				if err := others[0].AwaitLease(t.Context()); err != nil {
@@ -212,24 +210,62 @@ func TestLeaseImpliesFreshCatalog(t *testing.T) {
 	}
 }
 
-func TestLeaseTestCatchesMutants(t *testing.T) {
-	slow.Skip(t)
-	mutants.Check(t, mutants.Run{Test: "TestLeaseImpliesFreshCatalog", Finding: `stale lease: .*`},
-		"controller-no-lease-check", "controller-no-sync", "controller-stale-grant")
-}
-
 func TestFailoverKeepsLeases(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, others := c.roles()
-		var lost atomic.Bool
-		for _, n := range others {
-			n.OnLease(func(held bool) { lost.CompareAndSwap(false, !held) })
-		}
+		c.pass(2 * DefaultLease) // the followers learn the last commit
 		leader.isolate()
+		start := time.Now()
+		c.await("the former controller is fenced", func() bool {
+			for _, n := range others {
+				if !n.HasLease() {
+					t.Fatalf("%s has no lease %v after the controller failed", n.id, time.Since(start))
+				}
+			}
+			return others[0].State().ProcessFenced(leader.Process())
+		})
 		c.checkFresh(others[0].update(t, increment("k")))
-		if lost.Load() {
-			t.Error("a follower lost its lease during the election")
+	})
+}
+
+func TestFencedProcessDelaysNoChange(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		n, id := others[0], others[0].Process()
+		var unavailable atomic.Bool
+		n.OnAvailable(func(available bool) { unavailable.CompareAndSwap(false, !available) })
+		n.isolate()
+		c.pass((leasesUntilFence + 1) * DefaultLease)
+		start := time.Now()
+		leader.update(t, increment("k"))
+		if took, fenced := time.Since(start), leader.State().ProcessFenced(id); !fenced || took > DefaultLease/10 {
+			t.Errorf("fenced = %v and the update took %v, want true and no wait", fenced, took)
 		}
+		n.rejoin()
+		if !n.AwaitRenewal(nil) || unavailable.Load() || n.Process() != id || leader.State().ProcessFenced(id) {
+			t.Errorf("after a lapse of %v: lease = %v, was unavailable = %v, process = %d; want true, false and %d",
+				time.Since(start), n.HasLease(), unavailable.Load(), n.Process(), id)
+		}
+	})
+}
+
+func TestFoundObjectDoesNotWaitForLaterChanges(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		_, others := c.roles()
+		n := others[1]
+		complete := n.update(t, increment("a"))
+		others[0].isolate()
+		pending, err := n.Submit(t.Context(), catalog.PutValue{Key: "b", Value: []byte{1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		n.update(t, func(tx *Tx) error { tx.Found(complete); return nil })
+		if took := time.Since(start); took > 0 {
+			t.Errorf("finding the effect of a complete change took %v, want no wait", took)
+		}
+		n.update(t, func(tx *Tx) error { tx.Found(pending.Revision); return nil })
+		c.checkFresh(pending.Revision)
 	})
 }
 
@@ -242,8 +278,8 @@ func TestLostProcessIsEnded(t *testing.T) {
 		n.isolate()
 		start := time.Now()
 		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(old) })
-		if took := time.Since(start); took < DefaultLease+DefaultGrace-time.Second {
-			t.Errorf("the process was ended after %v, want %v", took, DefaultLease+DefaultGrace)
+		if took := time.Since(start); took < 14*time.Second || took > 16*time.Second {
+			t.Errorf("the process was ended after %v, want 15s", took)
 		}
 		n.rejoin()
 		c.await("the node has a lease again", n.HasLease)

@@ -10,58 +10,100 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
 )
 
-// grants holds the leases that one controller has granted or inherited.
+// leasesUntilFence is how many leases a process may go without a renewal before it is fenced.
+const leasesUntilFence = 2
+
+// grants decides for one controller when changes are complete, and which processes to fence and
+// end. It cannot know who holds a lease, because a majority can grant one too.
 type grants struct {
-	cfg   *Config
-	first uint64 // revision at the start of the term; earlier controllers synced no later one
+	cfg  *Config
+	wake chan struct{} // a fenced process has renewed
 
 	mu       sync.Mutex
 	all      map[kernel.ProcessID]*grant
+	commits  []commit      // of the last lease, oldest first
+	expired  uint64        // every lease that began before this revision has expired
 	synced   uint64        // every process with a lease has applied this revision
 	advanced chan struct{} // closed and replaced when synced grows
 }
 
+// commit records that a revision was committed no later than at.
+type commit struct {
+	revision uint64
+	at       time.Time
+}
+
 // grant is the controller's record of a process.
 type grant struct {
-	local   bool      // the controller's own process, which is always up to date
-	until   time.Time // changes wait for the process until then
-	applied uint64
-	due     uint64 // revision that the process must apply before the next extension
-	ending  bool
+	local    bool      // the controller's own process, which is always up to date
+	renewed  time.Time // the last renewal, or when this controller first saw the process
+	fenced   time.Time // when this controller first saw the fence; zero without one
+	returned bool      // it has renewed since it was fenced
+	applied  uint64
+	due      uint64 // revision that the process must apply before the next renewal counts
 }
 
-// newGrants assumes that the previous controller has just renewed every lease.
 func newGrants(cfg *Config) *grants {
-	state := cfg.Catalog.State()
-	g := &grants{cfg: cfg, first: state.Revision(), all: make(map[kernel.ProcessID]*grant), advanced: make(chan struct{})}
-	g.track(state, time.Now().Add(cfg.Lease))
-	return g
+	return &grants{cfg: cfg, wake: make(chan struct{}, 1), all: make(map[kernel.ProcessID]*grant), advanced: make(chan struct{})}
 }
 
-// track makes g.all match the running processes. The caller holds mu.
-func (g *grants) track(state *catalog.State, until time.Time) {
+// track brings g up to date with the catalog. It returns the revision, and a time at which that
+// was committed already. The caller holds mu.
+func (g *grants) track() (revision uint64, now time.Time) {
+	state := g.cfg.Catalog.State()
+	revision = state.Revision()
+	now = time.Now()
+	for len(g.commits) > 0 && now.Sub(g.commits[0].at) >= g.cfg.Lease {
+		g.expired = g.commits[0].revision
+		g.commits = g.commits[1:]
+	}
+	if n := len(g.commits); revision == g.expired || n > 0 && revision == g.commits[n-1].revision {
+		return revision, now
+	}
+	g.commits = append(g.commits, commit{revision, now})
 	for id := range g.all {
 		if state.ProcessEnded(id) {
 			delete(g.all, id)
 		}
 	}
 	state.Processes(func(id kernel.ProcessID, node string) {
-		if g.all[id] == nil {
-			g.all[id] = &grant{local: node == g.cfg.Node, until: until}
+		p := g.all[id]
+		if p == nil {
+			p = &grant{local: node == g.cfg.Node, renewed: now}
+			g.all[id] = p
+		}
+		switch {
+		case !state.ProcessFenced(id):
+			p.fenced = time.Time{}
+		case p.fenced.IsZero():
+			p.fenced = now
+			p.returned = false
+			p.due = revision
 		}
 	})
+	return revision, now
 }
 
-// advance recomputes synced. The caller holds mu.
-func (g *grants) advance(now time.Time) {
-	state := g.cfg.Catalog.State()
-	g.track(state, now)
-	synced := state.Revision()
+// excluded reports whether a process certainly has no lease. It may have got one just before
+// its fence was committed.
+func (g *grants) excluded(p *grant, now time.Time) bool {
+	return !p.fenced.IsZero() && now.Sub(p.fenced) >= g.cfg.Lease
+}
+
+// advance recomputes synced and returns the time that it used. The caller holds mu.
+func (g *grants) advance() time.Time {
+	synced, now := g.track()
 	for _, p := range g.all {
-		if !p.local && now.Before(p.until) {
-			synced = min(synced, p.applied)
+		if !p.local && !g.excluded(p, now) {
+			synced = min(synced, max(p.applied, g.expired))
 		}
 	}
+	g.raise(synced)
+	return now
+}
+
+// raise records that a revision is complete. The caller holds mu.
+func (g *grants) raise(synced uint64) {
 	if synced > g.synced {
 		g.synced = synced
 		close(g.advanced)
@@ -69,25 +111,27 @@ func (g *grants) advance(now time.Time) {
 	}
 }
 
-// renew records the progress of a process and reports whether it has a new lease.
-func (g *grants) renew(id kernel.ProcessID, applied uint64) bool {
+// renew records the progress of a process.
+func (g *grants) renew(req *controllerpb.RenewRequest) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, state := time.Now(), g.cfg.Catalog.State()
-	g.track(state, now)
-	p := g.all[id]
-	if p == nil || p.ending {
-		return false
+	revision, now := g.track()
+	p := g.all[kernel.ProcessID(req.Process)]
+	if p == nil {
+		return
 	}
-	p.applied = max(p.applied, applied)
-	// A process whose replica is stuck gets no extension, or it would block all changes. One
-	// that is catching up gets an extension before its lease, so that synced waits for it.
-	extended := p.applied >= p.due
-	if extended {
-		p.until, p.due = now.Add(g.cfg.Lease), state.Revision()
+	p.applied = max(p.applied, req.Applied)
+	// A process whose replica is stuck must be fenced, or it would delay all changes.
+	if p.applied >= p.due {
+		p.renewed = now
+		p.due = revision
+		if !p.fenced.IsZero() {
+			p.returned = true
+			kernel.Signal(g.wake)
+		}
 	}
-	g.advance(now)
-	return p.local || extended && p.applied >= max(g.first, g.synced)
+	g.raise(min(req.Synced, revision)) // an earlier controller may have completed it
+	g.advance()
 }
 
 // await waits until every process with a lease has applied a revision.
@@ -95,7 +139,7 @@ func (g *grants) await(ctx context.Context, revision uint64) error {
 	for {
 		g.mu.Lock()
 		if g.synced < revision {
-			g.advance(time.Now())
+			g.advance()
 		}
 		synced, advanced := g.synced, g.advanced
 		g.mu.Unlock()
@@ -113,64 +157,74 @@ func (g *grants) await(ctx context.Context, revision uint64) error {
 func (g *grants) progress() *controllerpb.Progress {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return &controllerpb.Progress{Revision: g.cfg.Catalog.Revision(), Synced: g.synced}
-}
-
-// leased returns the processes that may hold a lease, in order.
-func (g *grants) leased() (ids []uint32) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now, state := time.Now(), g.cfg.Catalog.State()
-	state.Processes(func(id kernel.ProcessID, _ string) {
-		if p := g.all[id]; p != nil && (p.local || now.Before(p.until)) {
-			ids = append(ids, uint32(id))
+	progress := &controllerpb.Progress{Revision: g.cfg.Catalog.Revision(), Synced: g.synced}
+	for id, p := range g.all {
+		if !p.local && (p.applied < g.expired || !p.fenced.IsZero()) {
+			progress.Lagging = append(progress.Lagging, uint32(id))
 		}
-	})
-	return ids
+	}
+	return progress
 }
 
-// run releases the changes that wait for expired leases, and calls end for the processes whose
-// grace period is over. It returns when ctx ends.
-func (g *grants) run(ctx context.Context, end func(kernel.ProcessID) error) {
+// run completes the changes that have waited for one lease, and passes the ops that fence,
+// unfence and end processes to commit. It returns when ctx ends.
+func (g *grants) run(ctx context.Context, commit func(catalog.Op)) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for ctx.Err() == nil {
+	for due := time.Now(); ctx.Err() == nil; {
 		changed := g.cfg.Catalog.Changed()
-		overdue, next := g.expire()
-		for _, id := range overdue {
-			node, _ := g.cfg.Catalog.State().Process(id)
-			if err := end(id); err == nil {
-				g.cfg.Logger.Warn().Str("raft_id", node).Uint32("process", uint32(id)).
-					Msg("node did not renew its lease; its exclusive queues are deleted and its sessions are disconnected")
-			}
-		}
+		ops, next := g.expire(time.Since(due))
+		due = time.Now().Add(next)
 		timer.Reset(next)
+		for _, op := range ops {
+			commit(op)
+		}
 		select {
 		case <-changed:
+		case <-g.wake:
 		case <-timer.C:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// expire returns the processes to end and the time until it must be called again.
-func (g *grants) expire() (overdue []kernel.ProcessID, next time.Duration) {
+// expire returns the ops to commit and the time until it must be called again. late is how far
+// this call is behind that time: a stalled controller has not heard renewals either.
+func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now := time.Now()
-	g.advance(now)
-	next = g.cfg.Lease // no lease that is granted meanwhile expires earlier
-	for id, p := range g.all {
-		switch left := p.until.Sub(now); {
-		case p.local:
-		case left > 0:
+	now := g.advance()
+	next = time.Hour
+	pending := func(since time.Time, wait time.Duration) bool {
+		left := wait - now.Sub(since)
+		if left > 0 {
 			next = min(next, left)
-		case left+g.cfg.Grace > 0:
-			next = min(next, left+g.cfg.Grace)
-		default:
-			p.ending = true
-			overdue = append(overdue, id)
+		}
+		return left > 0
+	}
+	for _, c := range g.commits {
+		if c.revision > g.synced && pending(c.at, g.cfg.Lease) {
+			break
 		}
 	}
-	return overdue, next
+	for id, p := range g.all {
+		if late > 0 {
+			p.renewed = p.renewed.Add(min(late, now.Sub(p.renewed)))
+		}
+		switch fenced := !p.fenced.IsZero(); {
+		case fenced && p.returned:
+			ops = append(ops, catalog.FenceProcess{ID: id})
+		case p.local:
+		case !fenced:
+			if !pending(p.renewed, leasesUntilFence*g.cfg.Lease) {
+				ops = append(ops, catalog.FenceProcess{ID: id, Fenced: true})
+			}
+		case !pending(p.fenced, g.cfg.Lease) && !pending(p.renewed, g.cfg.outage()+g.cfg.Grace):
+			ops = append(ops, catalog.EndProcess{ID: id})
+		}
+	}
+	if len(ops) > 0 {
+		next = min(next, g.cfg.Lease/retriesPerLease) // in case a commit fails
+	}
+	return ops, next
 }

@@ -8,103 +8,155 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // forever is the expiry of the lease of the catalog's only voter, which no other node can replace.
 const forever time.Duration = math.MaxInt64
 
-// lease is this process's lease.
-type lease struct {
-	origin time.Time
-	until  atomic.Int64 // expiry as the time since origin
+// driftDivisor shortens a lease for its holder, whose clock may be slower than the controller's.
+const driftDivisor = 20
 
-	mu       sync.Mutex // held while the watchers run
+// lease is this process's lease. Its times are durations since origin.
+type lease struct {
+	cfg    *Config
+	origin time.Time
+	until  atomic.Int64 // expiry
+	outage atomic.Int64 // when the node becomes unavailable, unless the lease is renewed
+
+	changed kernel.Notifier // the lease was regained, or the node has become unavailable
+	wanted  chan struct{}   // a caller waits for the lease
+	low     *time.Timer     // fires when half of the lease is left
+
+	mu       sync.Mutex // held for writes, and while the watchers run
 	timer    *time.Timer
 	reported bool // the watchers' last value
 	watchers []func(bool)
-	regained atomic.Pointer[chan struct{}] // closed and replaced when reported becomes true
 }
 
-func (l *lease) init() {
+func (l *lease) init(cfg *Config) {
+	l.cfg = cfg
 	l.origin = time.Now()
-	l.regained.Store(new(make(chan struct{})))
-	l.timer = time.AfterFunc(forever, l.report)
+	l.wanted = make(chan struct{}, 1)
+	l.low = time.NewTimer(forever)
+	l.timer = time.AfterFunc(forever, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.report()
+	})
 }
 
 func (l *lease) now() time.Duration { return time.Since(l.origin) }
 
-// held reads the clock, because the timer is late after the process was paused.
+// sole reports whether this node is the catalog's leader and only voter.
+func (l *lease) sole() bool { return l.cfg.Catalog.Raft().Lease() == raftgroup.Forever }
+
+// held reads the clock, because timers are late after the process was paused.
 func (l *lease) held() bool {
 	until := time.Duration(l.until.Load())
-	return until == forever || l.now() < until
+	if until == forever {
+		return l.sole()
+	}
+	return l.now() < until
 }
 
-func (l *lease) set(until time.Duration) {
+func (l *lease) available() bool { return l.now() < time.Duration(l.outage.Load()) }
+
+// extend gives process id a lease, unless it is fenced or has ended. The replica must have applied
+// every change that was committed before start. A start of forever is that of the only voter.
+func (l *lease) extend(id kernel.ProcessID, start time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	until, outage := forever, forever
+	if start != forever {
+		until = start + l.cfg.Lease - l.cfg.Lease/driftDivisor
+		outage = start + l.cfg.outage()
+	}
+	if l.cfg.Catalog.State().LeaseLost(id) || until <= time.Duration(l.until.Load()) {
+		return
+	}
 	l.until.Store(int64(until))
+	l.outage.Store(int64(outage))
+	l.low.Reset(until - l.now() - l.cfg.Lease/2)
+	l.report()
+	l.changed.Broadcast()
+}
+
+// drop gives up the lease. The node stays available for at most the given time.
+func (l *lease) drop(available time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.until.Store(0)
+	l.outage.Store(min(l.outage.Load(), int64(l.now()+available)))
 	l.report()
 }
 
-// report tells the watchers about a change, and schedules the report of the expiry.
+// report tells the watchers about a change, and schedules the next report. The caller holds mu.
 func (l *lease) report() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	left := time.Duration(l.until.Load()) - l.now()
-	held := left > 0
+	left := time.Duration(l.outage.Load()) - l.now()
+	available := left > 0
 	l.timer.Stop()
-	if held {
+	if available {
 		l.timer.Reset(left)
 	}
-	if held == l.reported {
+	if available == l.reported {
 		return
 	}
-	l.reported = held
+	l.reported = available
 	for _, fn := range l.watchers {
-		fn(held)
+		fn(available)
 	}
-	if held {
-		close(*l.regained.Swap(new(make(chan struct{}))))
+	l.changed.Broadcast()
+}
+
+// await waits for the lease until stop is closed. With brief it also gives up once the node is
+// unavailable.
+func (l *lease) await(stop <-chan struct{}, brief bool) bool {
+	for !l.held() {
+		changed := l.changed.Wait()
+		if l.held() {
+			break
+		}
+		if brief && !l.available() {
+			return false
+		}
+		if l.until.Load() == int64(forever) { // another voter has joined
+			kernel.Signal(l.wanted)
+		}
+		select {
+		case <-changed:
+		case <-stop:
+			return false
+		}
 	}
+	return true
 }
 
 // HasLease reports whether this process has a lease, and so whether State has every completed
-// change. It does not block.
+// change. It does not block. A healthy node can lack a lease for a moment, so a request must not
+// fail because of it; see AwaitRenewal.
 func (c *Client) HasLease() bool { return c.lease.held() }
+
+// Available reports whether this process has a lease or has had one within the last few seconds.
+// It does not block.
+func (c *Client) Available() bool { return c.lease.available() }
+
+// AwaitRenewal is HasLease, but waits for the lease while the node is available and stop is open.
+func (c *Client) AwaitRenewal(stop <-chan struct{}) bool { return c.lease.await(stop, true) }
 
 // AwaitLease waits until this process has a lease. The error is CodeUnavailable.
 func (c *Client) AwaitLease(ctx context.Context) error {
-	for {
-		regained := *c.lease.regained.Load()
-		if c.HasLease() {
-			return nil
-		}
-		select {
-		case <-regained:
-		case <-time.After(c.cfg.Lease / renewalsPerLease): // a brief lapse may not be reported
-		case <-ctx.Done():
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")
-		}
+	if !c.lease.await(ctx.Done(), false) {
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")
 	}
+	return nil
 }
 
-// OnLease calls fn with the current state of the lease, and then sequentially whenever the lease
-// is lost or regained. fn must not block or call OnLease.
-func (c *Client) OnLease(fn func(held bool)) {
+// OnAvailable calls fn with the result of Available, and then sequentially whenever it changes.
+// fn must not block or call OnAvailable.
+func (c *Client) OnAvailable(fn func(available bool)) {
 	c.lease.mu.Lock()
 	defer c.lease.mu.Unlock()
 	c.lease.watchers = append(c.lease.watchers, fn)
 	fn(c.lease.reported)
-}
-
-// Leased returns the processes that may hold a lease, including this one, in order.
-func (c *Client) Leased(ctx context.Context) ([]kernel.ProcessID, error) {
-	resp, err := c.remote.Leased(ctx, &kernelpb.Empty{})
-	if err != nil {
-		return nil, err
-	}
-	ids := make([]kernel.ProcessID, len(resp.Processes))
-	for i, id := range resp.Processes {
-		ids[i] = kernel.ProcessID(id)
-	}
-	return ids, nil
 }

@@ -7,11 +7,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller/controllerpb"
-	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
-// renewalsPerLease leaves most of a lease for the election of a new controller.
-const renewalsPerLease = 10
+const (
+	renewalsPerLease = 4
+	retriesPerLease  = 10
+	// soleRenewal is how often the catalog's only voter checks that it still is.
+	soleRenewal = 2500 * time.Millisecond
+)
 
 // Process returns the ID of this process, or 0 until it has registered.
 func (c *Client) Process() kernel.ProcessID { return kernel.ProcessID(c.process.Load()) }
@@ -35,6 +38,7 @@ func (c *Client) runProcesses(ctx context.Context) {
 			return
 		}
 		processCtx, cancel := context.WithCancel(ctx)
+		c.cfg.Router.Register(processCtx, kernel.Location{Process: id}, &controllerpb.Replica_ServiceDesc, replicaServer{c})
 		c.mu.Lock()
 		previous := c.process.Swap(uint32(id))
 		c.processCtx = processCtx
@@ -45,8 +49,11 @@ func (c *Client) runProcesses(ctx context.Context) {
 		if previous != 0 && c.cfg.OnEnded != nil {
 			c.cfg.OnEnded(id)
 		}
+		stop := spawn(func(ctx context.Context) { c.renewWithoutController(ctx, id) })
 		c.keepLease(ctx, id)
-		c.lease.set(0)
+		stop()
+		c.lease.low.Stop() // the first lease of a process comes from the controller
+		c.lease.drop(0)
 		cancel()
 		if ctx.Err() == nil {
 			c.cfg.Logger.Warn().Uint32("process", uint32(id)).Msg("the cluster has declared this node lost; closing all client connections")
@@ -66,6 +73,7 @@ func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 		}
 		res, err := c.do(ctx, false, catalog.RegisterProcess{Node: c.cfg.Node})
 		if err == nil {
+			c.registered.Store(res.Revision)
 			return res.Process, true
 		}
 		if !logged && ctx.Err() == nil {
@@ -73,7 +81,7 @@ func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 			c.cfg.Logger.Warn().Err(err).Msg("failed to register with the catalog; clients are refused until a retry succeeds")
 		}
 		select {
-		case <-time.After(c.cfg.Lease / renewalsPerLease):
+		case <-time.After(c.cfg.Lease / 2):
 		case <-ctx.Done():
 		}
 	}
@@ -91,7 +99,8 @@ func (c *Client) keepLease(ctx context.Context, id kernel.ProcessID) {
 		if c.State().ProcessEnded(id) {
 			return
 		}
-		if due || !lead.Leader { // the controller knows the revision of its own node
+		// The controller knows the revision of its own node.
+		if due || !lead.Leader || !c.HasLease() {
 			next, ended := c.renew(ctx, id)
 			if ended {
 				return
@@ -105,29 +114,35 @@ func (c *Client) keepLease(ctx context.Context, id kernel.ProcessID) {
 			due = true
 		case <-timer.C:
 			due = true
+		case <-c.lease.wanted:
+			due = true
 		case <-ctx.Done():
 		}
 	}
 }
 
-// renew asks for a lease once and returns the time until the next renewal.
+// renew asks the controller for a lease once and returns the time until the next renewal.
 func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Duration, ended bool) {
-	sent := c.lease.now()
-	sole := c.cfg.Catalog.Raft().Lease() == raftgroup.Forever
-	if !sole && c.lease.until.Load() == int64(forever) {
-		c.lease.set(sent + c.cfg.Lease)
+	start := c.lease.now()
+	state := c.State()
+	sole := c.lease.sole()
+	// A fence is complete once the process reports it, so the lease must end first.
+	if state.ProcessFenced(id) || !sole && c.lease.until.Load() == int64(forever) {
+		c.lease.drop(c.cfg.outage())
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease/2)
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease)
 	defer cancel()
-	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: c.State().Revision()})
-	c.observe(resp.GetProgress())
+	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: state.Revision(), Synced: c.Synced()})
+	c.observe(resp.GetProgress().GetSynced())
 	switch {
-	case err != nil || !resp.Granted:
-	case sole:
-		c.lease.set(forever)
-		return c.cfg.Lease / 2, false
+	case err != nil || resp.Ended:
+	case c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil:
+	case c.sync(ctx, c.registered.Load()) != nil: // the other nodes must know a process that has clients
+	case sole && !state.ProcessFenced(id):
+		c.lease.extend(id, forever)
+		return soleRenewal, false
 	default:
-		c.lease.set(sent + c.cfg.Lease) // the controller counts from a later time
+		c.lease.extend(id, start)
 	}
-	return sent + c.cfg.Lease/renewalsPerLease - c.lease.now(), resp.GetEnded()
+	return start + c.cfg.Lease/renewalsPerLease - c.lease.now(), resp.GetEnded()
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 
+	"github.com/rs/zerolog"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -27,7 +29,7 @@ func runService(ctx context.Context, cfg *Config, term uint64) {
 	cfg.Router.Register(ctx, kernel.Location{}, &controllerpb.Controller_ServiceDesc, s)
 	var wg sync.WaitGroup
 	wg.Go(s.announceCommits)
-	s.grants.run(ctx, s.endProcess)
+	s.grants.run(ctx, s.changeProcess)
 	wg.Wait()
 }
 
@@ -46,9 +48,26 @@ func (s *service) announceCommits() {
 	}
 }
 
-func (s *service) endProcess(id kernel.ProcessID) error {
-	_, err := s.cfg.Catalog.Commit(s.ctx, catalog.Command{Term: s.term, Ops: []catalog.Op{catalog.EndProcess{ID: id}}})
-	return err
+// changeProcess commits an op that fences, unfences or ends a process.
+func (s *service) changeProcess(op catalog.Op) {
+	before := s.cfg.Catalog.State()
+	if _, err := s.cfg.Catalog.Commit(s.ctx, catalog.Command{Term: s.term, Ops: []catalog.Op{op}}); err != nil {
+		return // it is repeated, unless the term has ended
+	}
+	log := func(e *zerolog.Event, id kernel.ProcessID, message string) {
+		node, _ := before.Process(id)
+		e.Str("raft_id", node).Uint32("process", uint32(id)).Msg(message)
+	}
+	switch op := op.(type) {
+	case catalog.EndProcess:
+		log(s.cfg.Logger.Warn(), op.ID, "node did not renew its lease; its exclusive queues are deleted and its sessions are disconnected")
+	case catalog.FenceProcess:
+		if op.Fenced {
+			log(s.cfg.Logger.Info(), op.ID, "node did not renew its lease; it is fenced, and changes stop waiting for it")
+		} else {
+			log(s.cfg.Logger.Info(), op.ID, "node has renewed its lease and is no longer fenced")
+		}
+	}
 }
 
 // Commit implements controllerpb.ControllerServer.
@@ -114,20 +133,11 @@ func (s *service) Sync(ctx context.Context, req *controllerpb.SyncRequest) (*con
 
 // Renew implements controllerpb.ControllerServer.
 func (s *service) Renew(_ context.Context, req *controllerpb.RenewRequest) (*controllerpb.RenewResponse, error) {
+	s.grants.renew(req)
 	if !s.leads() {
 		return nil, rpc.ErrNotLeader
 	}
-	id := kernel.ProcessID(req.Process)
-	granted := s.grants.renew(id, req.Applied)
-	return &controllerpb.RenewResponse{Progress: s.grants.progress(), Granted: granted, Ended: s.cfg.Catalog.State().ProcessEnded(id)}, nil
-}
-
-// Leased implements controllerpb.ControllerServer.
-func (s *service) Leased(context.Context, *kernelpb.Empty) (*controllerpb.LeasedResponse, error) {
-	if !s.leads() {
-		return nil, rpc.ErrNotLeader
-	}
-	return &controllerpb.LeasedResponse{Processes: s.grants.leased()}, nil
+	return &controllerpb.RenewResponse{Progress: s.grants.progress(), Ended: s.cfg.Catalog.State().ProcessEnded(kernel.ProcessID(req.Process))}, nil
 }
 
 // leads reports whether no later controller can exist yet.

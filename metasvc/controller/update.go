@@ -1,7 +1,9 @@
 package controller
 
 import (
+	"cmp"
 	"context"
+	"math"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -18,7 +20,12 @@ type Tx struct {
 
 	locks lockSet
 	ops   []catalog.Op
+	found uint64 // see Found; 0 if it was not called
 }
+
+// Found declares that the command has no ops because its effect has been in place since a
+// revision. Update then does not wait for later changes.
+func (tx *Tx) Found(revision uint64) { tx.found = max(tx.found, revision, 1) }
 
 // Lock declares that the command conflicts with every other command that locks key. Locks may
 // be declared in any order, also after reading what they protect.
@@ -59,7 +66,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 			return 0, err
 		}
 		if len(tx.ops) == 0 {
-			return tx.State.Revision(), c.sync(ctx, tx.State.Revision())
+			return tx.State.Revision(), c.sync(ctx, min(cmp.Or(tx.found, math.MaxUint64), tx.State.Revision()))
 		}
 		if !locked {
 			release, waited, err := c.locks.acquire(ctx, tx.locks)
@@ -93,6 +100,13 @@ func (c *Client) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, err
 	return c.do(ctx, true, ops...)
 }
 
+// Submit is Do, but returns without waiting for the other processes. See Lagging.
+func (c *Client) Submit(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	return c.do(ctx, false, ops...)
+}
+
 func (c *Client) do(ctx context.Context, sync bool, ops ...catalog.Op) (catalog.Result, error) {
 	for {
 		res, refused, err := c.commit(ctx, &Tx{State: c.State(), ops: ops}, sync)
@@ -122,7 +136,7 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 	if err != nil {
 		return nil, nil, err
 	}
-	c.observe(resp.Progress)
+	c.observe(resp.Progress.GetSynced())
 	if c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil {
 		return nil, nil, errUnconfirmed
 	}
@@ -162,12 +176,27 @@ func (c *Client) progress(ctx context.Context, revision uint64) (*controllerpb.P
 	if err != nil { // never CodeUnknown, because the call changes nothing
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
 	}
-	c.observe(p)
+	c.observe(p.Synced)
 	return p, nil
 }
 
-func (c *Client) observe(p *controllerpb.Progress) {
-	for old := c.synced.Load(); old < p.GetSynced() && !c.synced.CompareAndSwap(old, p.Synced); {
+// Lagging waits until every process with a lease has applied a revision, which may be 0. It returns
+// the processes that are fenced or have not applied some change within one lease. The error is
+// CodeUnavailable.
+func (c *Client) Lagging(ctx context.Context, revision uint64) ([]kernel.ProcessID, error) {
+	p, err := c.progress(ctx, revision)
+	var ids []kernel.ProcessID
+	for _, id := range p.GetLagging() {
+		ids = append(ids, kernel.ProcessID(id))
+	}
+	return ids, err
+}
+
+// Synced returns a revision that every process with a lease has applied.
+func (c *Client) Synced() uint64 { return c.synced.Load() }
+
+func (c *Client) observe(synced uint64) {
+	for old := c.synced.Load(); old < synced && !c.synced.CompareAndSwap(old, synced); {
 		old = c.synced.Load()
 	}
 }

@@ -24,7 +24,7 @@ type channel struct {
 	pool      *kernel.SharedPrefetch // global prefetch, nil = unlimited
 	lastQueue string                 // last queue declared; the empty name refers to it
 	getters   map[getterKey]*consumer
-	reply     *consumer // direct reply-to consumer, or nil
+	reply     *replyConsumer // direct reply-to consumer, or nil
 
 	confirming atomic.Bool           // confirms is set, for listings
 	published  atomic.Uint64         // for listings
@@ -98,6 +98,7 @@ func (ch *channel) release() {
 		ch.tx.close()
 		ch.tx = nil
 	}
+	ch.cancelReplyConsumer()
 	o := ch.c.out
 	o.mu.Lock()
 	var leaving []kernelConsumer

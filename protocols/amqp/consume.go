@@ -24,8 +24,8 @@ type consumer struct {
 	tag    string
 	topic  string // name of the topic it reads
 	noAck  bool
-	replay bool // reads the log; see stream.go
-	m      kernelConsumer
+	replay bool           // reads the log; see stream.go
+	m      kernelConsumer // nil in a replyConsumer
 
 	// Owned by the reader: a run of settled offsets not yet passed to the kernel.
 	runOutcome   kernel.Outcome
@@ -362,9 +362,7 @@ func (ch *channel) setGlobalPrefetch(limit int) {
 	o.mu.Lock()
 	var all []*consumer
 	for _, k := range ch.consumers {
-		if k != ch.reply { // direct replies ignore the prefetch, as in RabbitMQ
-			all = append(all, k)
-		}
+		all = append(all, k)
 	}
 	o.mu.Unlock()
 	for _, k := range all {
@@ -464,7 +462,7 @@ func (ch *channel) start(k *consumer) {
 func (ch *channel) checkTag(tag string) error {
 	ch.c.out.mu.Lock()
 	defer ch.c.out.mu.Unlock()
-	if _, used := ch.consumers[tag]; used {
+	if _, used := ch.consumers[tag]; used || ch.isReplyTag(tag) {
 		return exceptionf(wire.NotAllowed, "attempt to reuse consumer tag '%s'", tag)
 	}
 	if len(ch.consumers) >= maxConsumers {
@@ -481,15 +479,15 @@ func newTag() string {
 }
 
 func (ch *channel) onCancel(m *wire.BasicCancel) error {
+	if ch.isReplyTag(m.ConsumerTag) {
+		ch.cancelReplyConsumer()
+	}
 	o := ch.c.out
 	o.mu.Lock()
 	k := ch.consumers[m.ConsumerTag]
 	delete(ch.consumers, m.ConsumerTag)
 	o.mu.Unlock()
 	if k != nil {
-		if k == ch.reply {
-			ch.reply = nil
-		}
 		k.m.Stop() // deliveries made until Stop returns precede cancel-ok
 		o.mu.Lock()
 		k.stop()

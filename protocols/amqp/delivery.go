@@ -429,7 +429,7 @@ func (e *encoder) finish(k *consumer, d *kernel.Delivery) {
 	case k.replay:
 		added = counter{argStreamOffset, d.Offset}
 		e.replaceHeader(argStreamOffset, added)
-	case k.m.Type() == kernel.Quorum:
+	case k.m != nil && k.m.Type() == kernel.Quorum:
 		if d.Failed > 0 {
 			added = counter{headerDeliveryCount, int64(d.Failed)}
 		}

@@ -10,9 +10,40 @@ import (
 
 // Direct reply-to (https://www.rabbitmq.com/docs/direct-reply-to). A client consumes
 // from replyToQueue and publishes requests with that reply_to on the same channel. The
-// server replaces it with the random name of an exclusive in-memory queue, which is
-// redeclared after failover and deleted with its consumer. The errors and their order
-// follow RabbitMQ (rabbit_channel.erl).
+// server replaces it with the name of a reply address, which ends with its consumer. The
+// errors and their order follow RabbitMQ (rabbit_channel.erl).
+
+// maxReplyBacklog is the unread output of a connection, in bytes, from which replies to it are
+// discarded. Replies have no queue to wait in.
+const maxReplyBacklog = 64 << 20
+
+// replyConsumer is a channel's consumer of direct replies. It has no kernelConsumer and needs no
+// credit.
+type replyConsumer struct {
+	consumer
+	address replyAddress
+}
+
+// Reply implements directreply.Receiver.
+func (k *replyConsumer) Reply(v *kernel.View) bool {
+	c := k.ch.c
+	o := c.out
+	o.mu.Lock()
+	defer o.done(len(o.buf))
+	if k.stopped || o.closing || o.ended || o.backlog() >= maxReplyBacklog {
+		return false
+	}
+	if o.full() || v.Size >= kernel.LargeDelivery {
+		if !o.reserve(v.Size) {
+			return false
+		}
+		o.reserved -= v.Size // replaced by the encoded bytes
+	}
+	d := kernel.Delivery{Record: v, Acquired: 1}
+	o.grow(&d, c.frameMax)
+	o.buf = c.enc.appendDelivery(o.buf, &k.consumer, k.assignTag(&d), &d)
+	return true
+}
 
 // replyToQueue is the pseudo-queue that stands for the channel's reply queue.
 const replyToQueue = "amq.rabbitmq.reply-to"
@@ -30,40 +61,38 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 	switch {
 	case !m.NoAck:
 		return exceptionf(wire.PreconditionFailed, "reply consumer cannot acknowledge")
-	case ch.hasReplyConsumer():
+	case ch.reply != nil:
 		return exceptionf(wire.PreconditionFailed, "reply consumer already set")
 	}
-	// Generated permits the reserved name.
-	spec := topology.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Generated: true}
-	if _, err := ch.c.client.DeclareQueue(ch.c.ctx, spec); err != nil {
-		return ch.c.kernelException(err)
-	}
-	k := &consumer{ch: ch, tag: tag, noAck: true, avgBytes: assumedBytes}
-	opt := kernel.ConsumerOptions{AutoSettle: true, Tag: tag, Channel: int(ch.id)}
-	if err := ch.join(k, spec.Name, opt); err != nil {
-		_, _ = ch.c.client.DeleteQueue(ch.c.ctx, spec.Name, false, false)
-		return err
-	}
+	k := &replyConsumer{consumer: consumer{ch: ch, tag: tag, noAck: true}}
+	k.address = ch.c.client.ListenForReplies(k) // no reply comes before a request has the name
+	ch.c.out.mu.Lock()
+	k.topic = k.address.Name()
+	ch.c.out.mu.Unlock()
 	ch.reply = k
-	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag}) // before any delivery, as in onConsume
-	ch.start(k)
+	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag})
 	return nil
 }
 
-// hasReplyConsumer reports whether the channel has an active reply consumer.
-func (ch *channel) hasReplyConsumer() bool {
+// isReplyTag reports whether tag is that of the channel's reply consumer.
+func (ch *channel) isReplyTag(tag string) bool { return ch.reply != nil && ch.reply.tag == tag }
+
+// cancelReplyConsumer ends the channel's reply consumer, if there is one. No reply follows.
+func (ch *channel) cancelReplyConsumer() {
 	if ch.reply == nil {
-		return false
+		return
 	}
+	ch.reply.address.Close()
 	ch.c.out.mu.Lock()
 	defer ch.c.out.mu.Unlock()
-	return !ch.reply.stopped && !ch.reply.ended
+	ch.reply.stop()
+	ch.reply = nil
 }
 
 // replyTo returns the replacement for a message's reply_to, or nil to keep it. Without
 // a reply consumer, checkProperties then rejects replyToQueue.
 func (ch *channel) replyTo(p *wire.Properties) []byte {
-	if !p.Has(wire.HasReplyTo) || string(p.ReplyTo) != replyToQueue || !ch.hasReplyConsumer() {
+	if !p.Has(wire.HasReplyTo) || string(p.ReplyTo) != replyToQueue || ch.reply == nil {
 		return nil
 	}
 	return bytesOf(ch.reply.topic)
@@ -74,12 +103,8 @@ func (ch *channel) replyTo(p *wire.Properties) []byte {
 func (ch *channel) declareReplyQueue(m *wire.QueueDeclare, name string) error {
 	switch {
 	case name == replyToQueue: // always exists
-	case !kernel.IsReply(name):
+	case !kernel.IsReply(name) || !ch.c.client.HasReplyAddress(name):
 		return ch.checkNotReplyQueue(name)
-	default:
-		if _, err := ch.c.client.Queue(name); err != nil && kernel.CodeOf(err) != kernel.CodeLocked {
-			return ch.c.kernelException(err)
-		}
 	}
 	ch.declared(m.NoWait, name, topology.QueueInfo{Consumers: 1})
 	return nil

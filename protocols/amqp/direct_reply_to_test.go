@@ -20,7 +20,7 @@ func named(t testing.TB, ch *amqp.Channel, requests <-chan amqp.Delivery, key st
 
 // A channel's reply name is stable until its reply consumer is cancelled.
 func TestReplyTo(t *testing.T) {
-	n, addr := startServer(t, Config{})
+	_, addr := startServer(t, Config{})
 	ch, server := openChannel(t, dial(t, addr)), openChannel(t, dial(t, addr))
 	q, err := server.QueueDeclare("q", true, false, false, false, nil)
 	must(t, err)
@@ -32,11 +32,6 @@ func TestReplyTo(t *testing.T) {
 	if !kernel.IsReply(name) || name != named(t, ch, requests, "q") {
 		t.Errorf("the name is %q", name)
 	}
-	n.mu.Lock()
-	if s := n.queues[name].spec; !s.Exclusive || !s.AutoDelete || s.Durable {
-		t.Errorf("reply queue = %+v, want exclusive, auto-delete and not durable", s)
-	}
-	n.mu.Unlock()
 	publish(t, server, name, amqp.Publishing{CorrelationId: "c", Body: []byte("answer")})
 	if d := receive(t, answers); d.CorrelationId != "c" || d.ConsumerTag != "tag" || d.Exchange != "" || d.RoutingKey != name || d.Redelivered {
 		t.Errorf("reply = %+v, want the published one", d)
@@ -52,24 +47,31 @@ func TestReplyTo(t *testing.T) {
 	}
 }
 
-// When the broker cancels the reply consumer, the client is notified and further
-// requests are rejected.
-func TestReplyConsumerCancelledByBroker(t *testing.T) {
-	n, addr := startServer(t, Config{})
+// A requester that does not read gets replies up to a limit.
+func TestUnreadRepliesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		r := piped(t, newServer(Config{}, n))
+		defer r.nc.Close()
+		r.open(0)
+		r.send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
+		want[wire.BasicConsumeOk](r)
+		reply, taken := &kernel.Record{Value: make([]byte, 1<<20)}, 0
+		for taken < 100 && n.reply(n.replyName(), reply) {
+			taken++
+		}
+		if taken < 16 || taken > maxReplyBacklog>>20 {
+			t.Errorf("%d replies of 1 MiB were buffered, want 16 to %d", taken, maxReplyBacklog>>20)
+		}
+	})
+}
+
+func TestRequestAfterCancelIsRejected(t *testing.T) {
+	_, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
-	cancelled := ch.NotifyCancel(make(chan string, 1))
 	_, err := ch.Consume(replyToQueue, "tag", true, false, false, false, nil)
 	must(t, err)
-	n.mu.Lock()
-	var name string
-	for name = range n.queues {
-	}
-	n.mu.Unlock()
-	_, err = (&fakeClient{n: n}).DeleteQueue(t.Context(), name, false, false)
-	must(t, err)
-	if tag := receive(t, cancelled); tag != "tag" {
-		t.Errorf("%q was cancelled", tag)
-	}
+	must(t, ch.Cancel("tag", false))
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	publish(t, ch, "q", amqp.Publishing{ReplyTo: replyToQueue})
 	if e := receive(t, closed); e.Code != amqp.PreconditionFailed || !strings.HasSuffix(e.Reason, " - fast reply consumer does not exist") {
@@ -89,14 +91,7 @@ func TestReplyNameOfHeldPublish(t *testing.T) {
 		r.open(0)
 		r.send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
 		want[wire.BasicConsumeOk](r)
-		n.mu.Lock()
-		var name string
-		for each := range n.queues {
-			if each != "q" {
-				name = each
-			}
-		}
-		n.mu.Unlock()
+		name := n.replyName()
 		n.alarm(true)
 		p := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue)}
 		r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &p, []byte("m"), DefaultFrameMax))
@@ -115,7 +110,7 @@ func TestReplyNameOfHeldPublish(t *testing.T) {
 // Replacing reply_to does not allocate.
 func TestReplyToAllocatesNothing(t *testing.T) {
 	c := newConn(newServer(Config{}, newFakeNode()), nil)
-	ch := &channel{c: c, reply: &consumer{topic: kernel.ReplyName()}}
+	ch := &channel{c: c, reply: &replyConsumer{consumer: consumer{topic: kernel.ReplyName(1)}}}
 	asks := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue)}
 	other := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue + "-not")}
 	if got := string(ch.replyTo(&asks)); got != ch.reply.topic || ch.replyTo(&other) != nil {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/directreply"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -23,6 +24,7 @@ type fakeNode struct {
 	queues    map[string]*fakeQueue
 	bindings  map[[2]string][]string // exchange and key to queues
 	names     int
+	replies   sync.Map // name to directreply.Receiver
 
 	refuse  error // returned by every publish
 	later   bool  // report refuse through the completion, as a remote leader does
@@ -248,6 +250,47 @@ func (l *fakeClient) Join(_ context.Context, addr kernel.ShareGroupAddress, opt 
 	return m, nil
 }
 
+type fakeReplyAddress struct {
+	n    *fakeNode
+	name string
+}
+
+func (a fakeReplyAddress) Name() string { return a.name }
+func (a fakeReplyAddress) Close()       { a.n.replies.Delete(a.name) }
+
+func (l *fakeClient) ListenForReplies(to directreply.Receiver) replyAddress {
+	a := fakeReplyAddress{l.n, kernel.ReplyName(1)}
+	l.n.replies.Store(a.name, to)
+	return a
+}
+
+func (l *fakeClient) HasReplyAddress(name string) bool {
+	_, ok := l.n.replies.Load(name)
+	return ok
+}
+
+// reply delivers a record to a reply address and reports whether it was taken.
+func (n *fakeNode) reply(name string, r *kernel.Record) (taken bool) {
+	if to, ok := n.replies.Load(name); ok {
+		var b record.Builder
+		b.SetAttributes(record.AttrBrokerEncoded)
+		b.Append(r)
+		_ = kernel.Batch(b.Bytes()).EachRecord(func(v *kernel.View) bool {
+			taken = to.(directreply.Receiver).Reply(v)
+			return true
+		})
+	}
+	return taken
+}
+
+// replyName returns the name of the only reply address.
+func (n *fakeNode) replyName() string {
+	for name := range n.replies.Range {
+		return name.(string)
+	}
+	return ""
+}
+
 func (l *fakeClient) Publisher(done kernel.Completion) publisher {
 	return &fakePublisher{n: l.n, done: done}
 }
@@ -299,6 +342,8 @@ func (p *fakePublisher) publish(exchange, key string, r *kernel.Record, opt kern
 		if q := n.queues[key]; q != nil {
 			matched++
 			q.append(r)
+		} else if n.reply(key, r) {
+			matched++
 		}
 	}
 	for _, name := range n.bindings[[2]string{exchange, key}] {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/directreply"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -179,6 +180,8 @@ type client interface {
 
 	Address(name string) (kernel.ShareGroupAddress, error)
 	Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error)
+	ListenForReplies(to directreply.Receiver) replyAddress
+	HasReplyAddress(name string) bool
 	Publisher(done kernel.Completion) publisher
 	CheckDestinations(list []kernel.Destination) error
 }
@@ -194,6 +197,12 @@ type kernelConsumer interface {
 	Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error
 	Stop()
 	Leave()
+}
+
+// replyAddress is the part of directreply.Listener that a channel uses.
+type replyAddress interface {
+	Name() string
+	Close()
 }
 
 // publisher is the part of publish.Publisher that a channel uses.
@@ -224,6 +233,10 @@ func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, o
 		return nil, err
 	}
 	return m, nil
+}
+
+func (c brokerClient) ListenForReplies(to directreply.Receiver) replyAddress {
+	return c.Conn.ListenForReplies(to)
 }
 
 func (c brokerClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }

@@ -70,7 +70,7 @@ func (n *fakeNode) loseLease(err error, regained chan struct{}) {
 	n.noLease, n.regained = err, regained
 }
 
-func (n *fakeNode) HasLease() bool {
+func (n *fakeNode) AwaitRenewal(<-chan struct{}) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.noLease == nil

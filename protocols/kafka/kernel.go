@@ -27,7 +27,7 @@ type node interface {
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 	PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool)
 	DiskUsage() (dir string, total, free int64)
-	HasLease() bool
+	AwaitRenewal(stop <-chan struct{}) bool
 	AwaitLease(ctx context.Context) error
 
 	// These are methods of consumergroup.Service.
@@ -103,7 +103,7 @@ func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end 
 }
 
 func (n brokerNode) DiskUsage() (dir string, total, free int64) { return n.Node.DiskUsage() }
-func (n brokerNode) HasLease() bool                             { return n.Controller.HasLease() }
+func (n brokerNode) AwaitRenewal(stop <-chan struct{}) bool     { return n.Controller.AwaitRenewal(stop) }
 func (n brokerNode) AwaitLease(ctx context.Context) error       { return n.Controller.AwaitLease(ctx) }
 
 type brokerClient struct{ *broker.Conn }
@@ -114,10 +114,10 @@ func (c brokerClient) Publisher(done kernel.Completion) publisher {
 }
 
 // awaitLease returns nil if this node's topics and permissions are current, and CodeUnavailable
-// otherwise. A connection waits for at most leaderWaitTimeout per outage. awaitLease is safe for
-// concurrent use.
+// otherwise. It waits out a brief lapse of the lease, and then for at most leaderWaitTimeout per
+// outage and connection. awaitLease is safe for concurrent use.
 func (c *conn) awaitLease() error {
-	if c.srv.node.HasLease() {
+	if c.srv.node.AwaitRenewal(c.drain.Done()) {
 		if c.leaseDeadline.Load() != nil {
 			c.leaseDeadline.Store(nil)
 		}

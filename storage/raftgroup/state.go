@@ -168,6 +168,19 @@ func (g *Group) LastIndex() uint64 {
 	return max(last, g.AppliedIndex())
 }
 
+// LastChange returns the index of the last command or configuration in the log, committed or not,
+// or AppliedIndex if that is higher. It errs on the high side while the log is being truncated.
+func (g *Group) LastChange() uint64 {
+	applied := g.AppliedIndex()
+	var entry raft.Log
+	for i := g.LastIndex(); i > applied; i-- {
+		if err := g.store.GetLog(i, &entry); err != nil || entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration {
+			return i
+		}
+	}
+	return applied
+}
+
 // AwaitApplied waits until this replica has applied the log up to index, or ctx ends.
 func (g *Group) AwaitApplied(ctx context.Context, index uint64) error {
 	tick := time.NewTicker(20 * time.Millisecond)

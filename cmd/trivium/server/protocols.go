@@ -95,7 +95,7 @@ func (n *process) shutdownServers(ctx context.Context) (wait func()) {
 	case <-amqp:
 	case <-closing.Done():
 	}
-	if !n.broker.Controller.HasLease() { // wills and requests would wait for a quorum
+	if !n.broker.Controller.Available() { // wills and requests would wait for a quorum
 		return shutdowns.Wait
 	}
 	for _, done := range []<-chan struct{}{mqtt, kafka, http} {

@@ -30,7 +30,7 @@ type Snapshot struct {
 	Memory  State
 	// Replicas is on when too few voters of a data group have disk space to form a quorum.
 	Replicas State
-	// Leader is on while the node has no lease from the catalog leader.
+	// Leader is on while the node has had no lease for several seconds.
 	Leader State
 }
 

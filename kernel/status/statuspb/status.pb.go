@@ -1928,7 +1928,7 @@ func (x *Traffic) GetProtocols() map[string]*Measure {
 	return nil
 }
 
-// GroupTotals sums the share groups of one data group, except routes and direct reply-to queues.
+// GroupTotals sums the share groups of one data group, except routes.
 type GroupTotals struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`

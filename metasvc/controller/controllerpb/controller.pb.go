@@ -23,9 +23,11 @@ const (
 )
 
 type Progress struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // the controller's
-	Synced        uint64                 `protobuf:"varint,2,opt,name=synced,proto3" json:"synced,omitempty"`     // every process with a lease has applied this revision
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // the controller's
+	Synced   uint64                 `protobuf:"varint,2,opt,name=synced,proto3" json:"synced,omitempty"`     // every process with a lease has applied this revision
+	// The processes that are fenced, or have not applied a change within one lease.
+	Lagging       []uint32 `protobuf:"varint,3,rep,packed,name=lagging,proto3" json:"lagging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -72,6 +74,13 @@ func (x *Progress) GetSynced() uint64 {
 		return x.Synced
 	}
 	return 0
+}
+
+func (x *Progress) GetLagging() []uint32 {
+	if x != nil {
+		return x.Lagging
+	}
+	return nil
 }
 
 type CommitRequest struct {
@@ -243,6 +252,7 @@ type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Process       uint32                 `protobuf:"varint,1,opt,name=process,proto3" json:"process,omitempty"`
 	Applied       uint64                 `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	Synced        uint64                 `protobuf:"varint,3,opt,name=synced,proto3" json:"synced,omitempty"` // the highest Progress.synced that the process has seen
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -291,11 +301,17 @@ func (x *RenewRequest) GetApplied() uint64 {
 	return 0
 }
 
+func (x *RenewRequest) GetSynced() uint64 {
+	if x != nil {
+		return x.Synced
+	}
+	return 0
+}
+
 type RenewResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Progress      *Progress              `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
-	Granted       bool                   `protobuf:"varint,2,opt,name=granted,proto3" json:"granted,omitempty"`
-	Ended         bool                   `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
+	Ended         bool                   `protobuf:"varint,2,opt,name=ended,proto3" json:"ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -337,13 +353,6 @@ func (x *RenewResponse) GetProgress() *Progress {
 	return nil
 }
 
-func (x *RenewResponse) GetGranted() bool {
-	if x != nil {
-		return x.Granted
-	}
-	return false
-}
-
 func (x *RenewResponse) GetEnded() bool {
 	if x != nil {
 		return x.Ended
@@ -351,27 +360,28 @@ func (x *RenewResponse) GetEnded() bool {
 	return false
 }
 
-type LeasedResponse struct {
+type LastChangeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Processes     []uint32               `protobuf:"varint,1,rep,packed,name=processes,proto3" json:"processes,omitempty"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`   // of the last command or configuration in the catalog's log, committed or not
+	Synced        uint64                 `protobuf:"varint,2,opt,name=synced,proto3" json:"synced,omitempty"` // see RenewRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *LeasedResponse) Reset() {
-	*x = LeasedResponse{}
+func (x *LastChangeResponse) Reset() {
+	*x = LastChangeResponse{}
 	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LeasedResponse) String() string {
+func (x *LastChangeResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LeasedResponse) ProtoMessage() {}
+func (*LastChangeResponse) ProtoMessage() {}
 
-func (x *LeasedResponse) ProtoReflect() protoreflect.Message {
+func (x *LastChangeResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_metasvc_controller_controllerpb_controller_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -383,26 +393,34 @@ func (x *LeasedResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LeasedResponse.ProtoReflect.Descriptor instead.
-func (*LeasedResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use LastChangeResponse.ProtoReflect.Descriptor instead.
+func (*LastChangeResponse) Descriptor() ([]byte, []int) {
 	return file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *LeasedResponse) GetProcesses() []uint32 {
+func (x *LastChangeResponse) GetIndex() uint64 {
 	if x != nil {
-		return x.Processes
+		return x.Index
 	}
-	return nil
+	return 0
+}
+
+func (x *LastChangeResponse) GetSynced() uint64 {
+	if x != nil {
+		return x.Synced
+	}
+	return 0
 }
 
 var File_metasvc_controller_controllerpb_controller_proto protoreflect.FileDescriptor
 
 const file_metasvc_controller_controllerpb_controller_proto_rawDesc = "" +
 	"\n" +
-	"0metasvc/controller/controllerpb/controller.proto\x12\x12trivium.controller\x1a\x1ckernel/kernelpb/kernel.proto\">\n" +
+	"0metasvc/controller/controllerpb/controller.proto\x12\x12trivium.controller\x1a\x1ckernel/kernelpb/kernel.proto\"X\n" +
 	"\bProgress\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
-	"\x06synced\x18\x02 \x01(\x04R\x06synced\"\xcf\x01\n" +
+	"\x06synced\x18\x02 \x01(\x04R\x06synced\x12\x18\n" +
+	"\alagging\x18\x03 \x03(\rR\alagging\"\xcf\x01\n" +
 	"\rCommitRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\fR\acommand\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x04R\x04base\x12B\n" +
@@ -416,22 +434,25 @@ const file_metasvc_controller_controllerpb_controller_proto_rawDesc = "" +
 	"\bprogress\x18\x01 \x01(\v2\x1c.trivium.controller.ProgressR\bprogress\x12/\n" +
 	"\arefused\x18\x02 \x01(\v2\x15.trivium.kernel.ErrorR\arefused\")\n" +
 	"\vSyncRequest\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\"B\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"Z\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\rR\aprocess\x12\x18\n" +
-	"\aapplied\x18\x02 \x01(\x04R\aapplied\"y\n" +
+	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
+	"\x06synced\x18\x03 \x01(\x04R\x06synced\"_\n" +
 	"\rRenewResponse\x128\n" +
-	"\bprogress\x18\x01 \x01(\v2\x1c.trivium.controller.ProgressR\bprogress\x12\x18\n" +
-	"\agranted\x18\x02 \x01(\bR\agranted\x12\x14\n" +
-	"\x05ended\x18\x03 \x01(\bR\x05ended\".\n" +
-	"\x0eLeasedResponse\x12\x1c\n" +
-	"\tprocesses\x18\x01 \x03(\rR\tprocesses2\xb7\x02\n" +
+	"\bprogress\x18\x01 \x01(\v2\x1c.trivium.controller.ProgressR\bprogress\x12\x14\n" +
+	"\x05ended\x18\x02 \x01(\bR\x05ended\"B\n" +
+	"\x12LastChangeResponse\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
+	"\x06synced\x18\x02 \x01(\x04R\x06synced2\xf2\x01\n" +
 	"\n" +
 	"Controller\x12O\n" +
 	"\x06Commit\x12!.trivium.controller.CommitRequest\x1a\".trivium.controller.CommitResponse\x12E\n" +
 	"\x04Sync\x12\x1f.trivium.controller.SyncRequest\x1a\x1c.trivium.controller.Progress\x12L\n" +
-	"\x05Renew\x12 .trivium.controller.RenewRequest\x1a!.trivium.controller.RenewResponse\x12C\n" +
-	"\x06Leased\x12\x15.trivium.kernel.Empty\x1a\".trivium.controller.LeasedResponseB?Z=github.com/trivium-mq/trivium/metasvc/controller/controllerpbb\x06proto3"
+	"\x05Renew\x12 .trivium.controller.RenewRequest\x1a!.trivium.controller.RenewResponse2V\n" +
+	"\aReplica\x12K\n" +
+	"\n" +
+	"LastChange\x12\x15.trivium.kernel.Empty\x1a&.trivium.controller.LastChangeResponseB?Z=github.com/trivium-mq/trivium/metasvc/controller/controllerpbb\x06proto3"
 
 var (
 	file_metasvc_controller_controllerpb_controller_proto_rawDescOnce sync.Once
@@ -447,16 +468,16 @@ func file_metasvc_controller_controllerpb_controller_proto_rawDescGZIP() []byte 
 
 var file_metasvc_controller_controllerpb_controller_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_metasvc_controller_controllerpb_controller_proto_goTypes = []any{
-	(*Progress)(nil),       // 0: trivium.controller.Progress
-	(*CommitRequest)(nil),  // 1: trivium.controller.CommitRequest
-	(*CommitResponse)(nil), // 2: trivium.controller.CommitResponse
-	(*SyncRequest)(nil),    // 3: trivium.controller.SyncRequest
-	(*RenewRequest)(nil),   // 4: trivium.controller.RenewRequest
-	(*RenewResponse)(nil),  // 5: trivium.controller.RenewResponse
-	(*LeasedResponse)(nil), // 6: trivium.controller.LeasedResponse
-	nil,                    // 7: trivium.controller.CommitRequest.LocksEntry
-	(*kernelpb.Error)(nil), // 8: trivium.kernel.Error
-	(*kernelpb.Empty)(nil), // 9: trivium.kernel.Empty
+	(*Progress)(nil),           // 0: trivium.controller.Progress
+	(*CommitRequest)(nil),      // 1: trivium.controller.CommitRequest
+	(*CommitResponse)(nil),     // 2: trivium.controller.CommitResponse
+	(*SyncRequest)(nil),        // 3: trivium.controller.SyncRequest
+	(*RenewRequest)(nil),       // 4: trivium.controller.RenewRequest
+	(*RenewResponse)(nil),      // 5: trivium.controller.RenewResponse
+	(*LastChangeResponse)(nil), // 6: trivium.controller.LastChangeResponse
+	nil,                        // 7: trivium.controller.CommitRequest.LocksEntry
+	(*kernelpb.Error)(nil),     // 8: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),     // 9: trivium.kernel.Empty
 }
 var file_metasvc_controller_controllerpb_controller_proto_depIdxs = []int32{
 	7, // 0: trivium.controller.CommitRequest.locks:type_name -> trivium.controller.CommitRequest.LocksEntry
@@ -466,11 +487,11 @@ var file_metasvc_controller_controllerpb_controller_proto_depIdxs = []int32{
 	1, // 4: trivium.controller.Controller.Commit:input_type -> trivium.controller.CommitRequest
 	3, // 5: trivium.controller.Controller.Sync:input_type -> trivium.controller.SyncRequest
 	4, // 6: trivium.controller.Controller.Renew:input_type -> trivium.controller.RenewRequest
-	9, // 7: trivium.controller.Controller.Leased:input_type -> trivium.kernel.Empty
+	9, // 7: trivium.controller.Replica.LastChange:input_type -> trivium.kernel.Empty
 	2, // 8: trivium.controller.Controller.Commit:output_type -> trivium.controller.CommitResponse
 	0, // 9: trivium.controller.Controller.Sync:output_type -> trivium.controller.Progress
 	5, // 10: trivium.controller.Controller.Renew:output_type -> trivium.controller.RenewResponse
-	6, // 11: trivium.controller.Controller.Leased:output_type -> trivium.controller.LeasedResponse
+	6, // 11: trivium.controller.Replica.LastChange:output_type -> trivium.controller.LastChangeResponse
 	8, // [8:12] is the sub-list for method output_type
 	4, // [4:8] is the sub-list for method input_type
 	4, // [4:4] is the sub-list for extension type_name
@@ -491,7 +512,7 @@ func file_metasvc_controller_controllerpb_controller_proto_init() {
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_metasvc_controller_controllerpb_controller_proto_goTypes,
 		DependencyIndexes: file_metasvc_controller_controllerpb_controller_proto_depIdxs,

@@ -23,7 +23,6 @@ const (
 	Controller_Commit_FullMethodName = "/trivium.controller.Controller/Commit"
 	Controller_Sync_FullMethodName   = "/trivium.controller.Controller/Sync"
 	Controller_Renew_FullMethodName  = "/trivium.controller.Controller/Renew"
-	Controller_Leased_FullMethodName = "/trivium.controller.Controller/Leased"
 )
 
 // ControllerClient is the client API for Controller service.
@@ -37,10 +36,9 @@ type ControllerClient interface {
 	Commit(ctx context.Context, in *CommitRequest, opts ...grpc.CallOption) (*CommitResponse, error)
 	// Sync waits until every process with a lease has applied a revision.
 	Sync(ctx context.Context, in *SyncRequest, opts ...grpc.CallOption) (*Progress, error)
-	// Renew reports the revision that a process has applied and asks for a lease.
+	// Renew reports the revision that a process has applied. Once it has applied that of the
+	// response, it has a lease that counts from before the request.
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewResponse, error)
-	// Leased lists the processes that may hold a lease.
-	Leased(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*LeasedResponse, error)
 }
 
 type controllerClient struct {
@@ -81,16 +79,6 @@ func (c *controllerClient) Renew(ctx context.Context, in *RenewRequest, opts ...
 	return out, nil
 }
 
-func (c *controllerClient) Leased(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*LeasedResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(LeasedResponse)
-	err := c.cc.Invoke(ctx, Controller_Leased_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // ControllerServer is the server API for Controller service.
 // All implementations should embed UnimplementedControllerServer
 // for forward compatibility.
@@ -102,10 +90,9 @@ type ControllerServer interface {
 	Commit(context.Context, *CommitRequest) (*CommitResponse, error)
 	// Sync waits until every process with a lease has applied a revision.
 	Sync(context.Context, *SyncRequest) (*Progress, error)
-	// Renew reports the revision that a process has applied and asks for a lease.
+	// Renew reports the revision that a process has applied. Once it has applied that of the
+	// response, it has a lease that counts from before the request.
 	Renew(context.Context, *RenewRequest) (*RenewResponse, error)
-	// Leased lists the processes that may hold a lease.
-	Leased(context.Context, *kernelpb.Empty) (*LeasedResponse, error)
 }
 
 // UnimplementedControllerServer should be embedded to have
@@ -123,9 +110,6 @@ func (UnimplementedControllerServer) Sync(context.Context, *SyncRequest) (*Progr
 }
 func (UnimplementedControllerServer) Renew(context.Context, *RenewRequest) (*RenewResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Renew not implemented")
-}
-func (UnimplementedControllerServer) Leased(context.Context, *kernelpb.Empty) (*LeasedResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Leased not implemented")
 }
 func (UnimplementedControllerServer) testEmbeddedByValue() {}
 
@@ -201,24 +185,6 @@ func _Controller_Renew_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Controller_Leased_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(kernelpb.Empty)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(ControllerServer).Leased(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Controller_Leased_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ControllerServer).Leased(ctx, req.(*kernelpb.Empty))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Controller_ServiceDesc is the grpc.ServiceDesc for Controller service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -238,9 +204,109 @@ var Controller_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "Renew",
 			Handler:    _Controller_Renew_Handler,
 		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "metasvc/controller/controllerpb/controller.proto",
+}
+
+const (
+	Replica_LastChange_FullMethodName = "/trivium.controller.Replica/LastChange"
+)
+
+// ReplicaClient is the client API for Replica service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Replica is served by every process, so that a majority can renew a lease.
+type ReplicaClient interface {
+	LastChange(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*LastChangeResponse, error)
+}
+
+type replicaClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewReplicaClient(cc grpc.ClientConnInterface) ReplicaClient {
+	return &replicaClient{cc}
+}
+
+func (c *replicaClient) LastChange(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*LastChangeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LastChangeResponse)
+	err := c.cc.Invoke(ctx, Replica_LastChange_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// ReplicaServer is the server API for Replica service.
+// All implementations should embed UnimplementedReplicaServer
+// for forward compatibility.
+//
+// Replica is served by every process, so that a majority can renew a lease.
+type ReplicaServer interface {
+	LastChange(context.Context, *kernelpb.Empty) (*LastChangeResponse, error)
+}
+
+// UnimplementedReplicaServer should be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedReplicaServer struct{}
+
+func (UnimplementedReplicaServer) LastChange(context.Context, *kernelpb.Empty) (*LastChangeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LastChange not implemented")
+}
+func (UnimplementedReplicaServer) testEmbeddedByValue() {}
+
+// UnsafeReplicaServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ReplicaServer will
+// result in compilation errors.
+type UnsafeReplicaServer interface {
+	mustEmbedUnimplementedReplicaServer()
+}
+
+func RegisterReplicaServer(s grpc.ServiceRegistrar, srv ReplicaServer) {
+	// If the following call panics, it indicates UnimplementedReplicaServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Replica_ServiceDesc, srv)
+}
+
+func _Replica_LastChange_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(kernelpb.Empty)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ReplicaServer).LastChange(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Replica_LastChange_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ReplicaServer).LastChange(ctx, req.(*kernelpb.Empty))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Replica_ServiceDesc is the grpc.ServiceDesc for Replica service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Replica_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "trivium.controller.Replica",
+	HandlerType: (*ReplicaServer)(nil),
+	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "Leased",
-			Handler:    _Controller_Leased_Handler,
+			MethodName: "LastChange",
+			Handler:    _Replica_LastChange_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
