@@ -40,13 +40,14 @@ type StatusGroup struct {
 
 // StatusNode is one node, as another one sees it.
 type StatusNode struct {
-	Name     string `json:"name"`
-	Zone     string `json:"zone"`
-	State    string `json:"state"`
-	Draining bool   `json:"draining"`
-	Low      bool   `json:"disk_low"`
-	Slow     bool   `json:"disk_slow"`
-	Version  string `json:"version"`
+	Name     string    `json:"name"`
+	Zone     string    `json:"zone"`
+	State    string    `json:"state"`
+	Draining bool      `json:"draining"`
+	Low      bool      `json:"disk_low"`
+	Slow     bool      `json:"disk_slow"`
+	Version  string    `json:"version"`
+	Removal  *struct{} `json:"removal"` // nil unless the node is being removed
 	Replicas []struct {
 		Group           uint32 `json:"data_group"`
 		Leads           bool   `json:"leader"`

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -59,8 +60,9 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	load := startLoad(t, b.Addresses)
 
 	queries := dashboardQueries(t)
+	onlyInCluster := []string{"trivium_cluster_certificate_expiry_timestamp_seconds", "trivium_raft_quorum", "trivium_raft_voters_lagging"}
 	for _, name := range regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")), -1) {
-		if name != "trivium_cluster_certificate_expiry_timestamp_seconds" { // only in a cluster with certificates
+		if !slices.Contains(onlyInCluster, name) {
 			queries = append(queries, name)
 		}
 	}

@@ -108,7 +108,7 @@ func dialV5(t *testing.T, at harness.Addresses) *paho.Client {
 	t.Helper()
 	conn, err := net.Dial("tcp", at.MQTT)
 	harness.Must(t, err)
-	c := paho.NewClient(paho.ClientConfig{Conn: conn})
+	c := paho.NewClient(paho.ClientConfig{Conn: conn, PacketTimeout: time.Minute})
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	_, err = c.Connect(ctx, &paho.Connect{ClientID: harness.Name("v5"), CleanStart: true, KeepAlive: 60})

@@ -108,6 +108,14 @@ func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
 	return token, e.duplicate
 }
 
+// span returns the tokens of the oldest entry and of the next one. They are equal if the queue is
+// empty.
+func (a *ackQueue) span() (oldest, next uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.head, a.next
+}
+
 func (a *ackQueue) grow() {
 	old := a.ring
 	a.ring = make([]ack, max(16, 2*len(old)))

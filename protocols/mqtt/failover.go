@@ -16,6 +16,9 @@ const (
 	leaderWaitTimeout = 5 * time.Second
 	// leaderPoll is the retry interval while waiting.
 	leaderPoll = 20 * time.Millisecond
+	// stalledAckTimeout is how long a publish that was accepted before a disk alarm may stay
+	// unanswered.
+	stalledAckTimeout = 10 * time.Second
 	// maxReadAhead is how many bytes are read ahead while waiting, to find pings.
 	maxReadAhead = 32 << 10
 )
@@ -28,6 +31,24 @@ func (c *conn) onAlarm() {
 	select {
 	case c.alarmChanged <- struct{}{}:
 	default:
+	}
+	if oldest, next := c.acks.span(); oldest < next && c.diskAlarm() {
+		time.AfterFunc(stalledAckTimeout, func() { c.endIfStalled(next) })
+	}
+}
+
+// diskAlarm reports whether a leader or a majority of some group's voters lacks disk space.
+func (c *conn) diskAlarm() bool {
+	a := c.client.Alarms()
+	return a.Disk.On || a.Replicas.On
+}
+
+// endIfStalled closes the connection if the disk alarm lasts and a publish with a token below
+// next is unanswered. Replicas with full disks can neither commit nor refuse it, and an MQTT
+// client has no timeout that would make it publish again.
+func (c *conn) endIfStalled(next uint64) {
+	if oldest, _ := c.acks.span(); oldest < next && c.diskAlarm() {
+		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown because a disk is full", errOutcomeUnknown)
 	}
 }
 

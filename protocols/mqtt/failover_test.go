@@ -118,6 +118,28 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 	p.wantEnd(wire.Success)
 }
 
+// TestDiskAlarmEndsUnansweredPublish checks that a client is disconnected if a publish from before
+// a disk alarm gets no outcome, and that other clients stay connected.
+func TestDiskAlarmEndsUnansweredPublish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Limits{})
+		r.node.onPublish = func(published) (int, error) { return 1, nil }
+		idle, _ := r.connect(v5("idle"))
+		idleClient := r.node.last
+		p, _ := r.connect(v5("publisher"))
+		p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
+		synctest.Wait()
+		r.node.mu.Lock()
+		r.node.alarms.Replicas.On = true
+		r.node.mu.Unlock()
+		idleClient.onAlarm()
+		r.node.last.onAlarm()
+		time.Sleep(stalledAckTimeout)
+		p.wantEnd(wire.UnspecifiedError)
+		idle.quiet()
+	})
+}
+
 // TestPublishesSurviveStepDown checks that a publish refused by a leader that is stepping
 // down is retried and stored once. After leaderWaitTimeout it fails, and a QoS 0 message
 // is discarded and counted.

@@ -23,6 +23,33 @@ groups:
           summary: "Data group {{ $labels.data_group }} of cluster {{ $labels.job }} has no leader"
           description: Its queues are down; for 0, the catalog, all are. Run trivium cluster status and restore a majority of its replicas.
 
+      - alert: TriviumNodeNotReady
+        expr: trivium_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+          description: It does not serve clients, or is still joining. /health/ready gives the reason.
+
+      - alert: TriviumNoQuorum
+        expr: max by (job, data_group) (trivium_raft_quorum) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Data group {{ $labels.data_group }} of cluster {{ $labels.job }} has no quorum"
+          description: It confirms nothing. Run trivium cluster status and restore a majority of its voters.
+
+      - alert: TriviumVoterLagging
+        expr: max by (job, data_group) (trivium_raft_voters_lagging) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A voter of data group {{ $labels.data_group }} in cluster {{ $labels.job }} is unreachable or not caught up"
+          description: Do not stop another node. Run trivium cluster status.
+
       - alert: TriviumMemberUnreachable
         expr: max by (job) (trivium_cluster_members{state="missing"}) > 0
         for: 5m

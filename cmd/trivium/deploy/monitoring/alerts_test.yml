@@ -36,6 +36,49 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trivium_ready{job="trivium",instance="n1"}', values: 0x30}
+      - {series: 'trivium_ready{job="trivium",instance="n2"}', values: 0x2 1x28}
+    alert_rule_test:
+      - {alertname: TriviumNodeNotReady, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumNodeNotReady
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 is not ready
+              description: It does not serve clients, or is still joining. /health/ready gives the reason.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_raft_quorum{job="trivium",instance="n1",data_group="2"}', values: 0x30}
+      - {series: 'trivium_raft_quorum{job="trivium",instance="n1",data_group="1"}', values: 0x30}
+      - {series: 'trivium_raft_quorum{job="trivium",instance="n2",data_group="1"}', values: 1x30}
+    alert_rule_test:
+      - {alertname: TriviumNoQuorum, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumNoQuorum
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, data_group: "2", severity: critical}
+            exp_annotations:
+              summary: Data group 2 of cluster trivium has no quorum
+              description: It confirms nothing. Run trivium cluster status and restore a majority of its voters.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_raft_voters_lagging{job="trivium",instance="n1",data_group="2"}', values: 1x30}
+      - {series: 'trivium_raft_voters_lagging{job="trivium",instance="n1",data_group="1"}', values: 0x20 1x10}
+    alert_rule_test:
+      - {alertname: TriviumVoterLagging, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumVoterLagging
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, data_group: "2", severity: warning}
+            exp_annotations:
+              summary: A voter of data group 2 in cluster trivium is unreachable or not caught up
+              description: Do not stop another node. Run trivium cluster status.
+
+  - interval: 1m
+    input_series:
       - {series: 'trivium_cluster_members{job="trivium",instance="n1",state="missing"}', values: 1x30}
       - {series: 'trivium_cluster_members{job="trivium",instance="n2",state="missing"}', values: 1x30}
       - {series: 'trivium_cluster_members{job="other",state="missing"}', values: 0x30}
