@@ -51,6 +51,7 @@ func TestReadyClusterSurvivesBootstrapNode(t *testing.T) {
 // Two nodes that lost their disks wait while the survivor is stopped and recovered, as the recovery
 // guide says, and then join it.
 func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
+	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	empty, survivor := c.Nodes[:2], c.Nodes[2]

@@ -68,7 +68,8 @@ func TestClusterCommands(t *testing.T) {
 	want(first, "cluster move 1 9", 1, "")
 	want(first, "cluster move one 2", 2, "")
 	want(first, "cluster drain 9", 1, "")
-	want(first, fmt.Sprintf("cluster remove %d --wait", third.ID), 0, "removed,")
+	want(first, fmt.Sprintf("cluster remove %d --cancel", third.ID), 0, "stays in the cluster")
+	want(third, fmt.Sprintf("cluster remove %d --wait", third.ID), 0, "removed,") // a node can remove itself
 	third.Removed = true
 	select {
 	case <-third.Ended():
@@ -77,7 +78,9 @@ func TestClusterCommands(t *testing.T) {
 	}
 	want(third, "cluster status", 3, "")
 	want(second, fmt.Sprintf("cluster remove %d", third.ID), 1, "")
+	want(second, fmt.Sprintf("cluster remove %d --cancel", third.ID), 1, "not a member")
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	want(first, fmt.Sprintf("cluster drain %d", second.ID), 1, "would lose its quorum")
 	second.Kill()
 	harness.Wait(t, recoveryTimeout, "the last node knows that it is alone", func() bool {
 		out, code := command(t, first, "cluster status")

@@ -146,7 +146,7 @@ func (mgr *Manager) finishRemoval(ctx context.Context, node string) error {
 // removal returns the progress of a leaving node.
 func (v *view) removal(m *catalog.Node) *kernel.NodeRemoval {
 	out := new(kernel.NodeRemoval)
-	for _, d := range v.groups() {
+	for _, d := range append(v.dataGroups(), &catalog.DataGroup{ID: metasvc.CatalogGroup}) { // the order of leaving
 		g, leader := v.group(d.ID)
 		if leader == "" && (d.Ready || d.ID == metasvc.CatalogGroup) {
 			out.Blocked = cmp.Or(out.Blocked, fmt.Sprintf("%s has no leader", kernel.Location{Group: d.ID}))
