@@ -71,7 +71,7 @@ func kernelLayer(folder string) int {
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
 	"kernel/broker/brokertest", "kernel/node", "kernel/datagroup/store",
-	"kernel/consumergroup", "kernel/datagroup/leader", "kernel/directreply", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
+	"kernel/consumergroup", "kernel/datagroup/leader", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
 }
 
 // storeLayers orders the packages in kernel/datagroup/store/internal. Each may import only earlier
