@@ -12,7 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
@@ -98,6 +100,7 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 	}
 
 	jobs, repeats := map[string]int{}, map[string]int{}
+	defer func() { t.Logf("jobs: %v; repeated runs: %v", jobs, repeats) }()
 	for _, w := range workloads {
 		harness.Wait(t, 10*jobTime, "the "+w.protocol+" worker has finished", func() bool {
 			var q struct{ Messages int }
@@ -108,7 +111,7 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 		jobs[w.protocol] += started
 		repeats[w.protocol] += again
 	}
-	t.Logf("jobs: %v; repeated runs: %v; Celery: %s", jobs, repeats, celery())
+	t.Logf("Celery: %s", celery())
 	if repeats["AMQP"]+repeats["MQTT"] > 0 {
 		t.Errorf("repeated runs = %v, want none for AMQP and MQTT", repeats)
 	}
@@ -137,6 +140,16 @@ func startWorker(t *testing.T, protocol string, c *holdingClient, runs *jobRuns)
 			}
 		}()
 	default:
+		// The client fetches ahead, so a record may wait for one job before its own begins.
+		lock := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: "share.record.lock.duration.ms", Value: new("60000")}
+		admin, err := kafkaClient([]*harness.Node{c.node})
+		harness.Must(t, err)
+		defer admin.Close()
+		res, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: c.queue, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{lock},
+		}}}).RequestWith(t.Context(), admin)
+		harness.Must(t, err)
+		harness.Must(t, kerr.ErrorForCode(res.Resources[0].ErrorCode))
 		client, err := kafkaClient([]*harness.Node{c.node}, kgo.ShareGroup(c.queue), kgo.ConsumeTopics(c.queue))
 		harness.Must(t, err)
 		t.Cleanup(client.Close)
@@ -182,6 +195,7 @@ func startCelery(t *testing.T, n *harness.Node) (finish func() string) {
 	})
 	return func() string {
 		stop()
-		return strings.TrimSpace(out)
+		lines := strings.Split(strings.TrimSpace(out), "\n") // the worker prints a banner
+		return lines[len(lines)-1]
 	}
 }

@@ -91,7 +91,11 @@ func TestClaimsKeepTheActiveConsumer(t *testing.T) {
 	f.beginClaims()
 	f.store.EndClaims(f.leader.term - 1)
 	q.rejoin(kernel.ConsumerOptions{Priority: 1})
-	q.wantReady(1)
+	id, err := f.leader.ShareGroup(q.topic.ID, q.name)
+	must(t, err)
+	if _, active := f.store.ActiveTag(id); active {
+		t.Fatal("a standby consumer is active during the claim period, want none")
+	}
 	q.rejoin(kernel.ConsumerOptions{WasActive: true}).want(t, "a")
 }
 
