@@ -6,6 +6,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
@@ -37,12 +40,30 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	other := rest[slices.IndexFunc(rest, func(n *harness.Node) bool { return n != survivor })]
 	wantCommand(t, other, "cluster recover 5 --accept-loss", 1, "has a quorum")
 
+	holder := openAMQP(t, other, false)
+	_, err := holder.ch.QueueDeclare("held", true, false, false, false, amqp.Table{"x-data-group": group})
+	a.must(err, "declare a queue")
+	deliveries, err := holder.ch.Consume("held", "", false, false, false, false, nil)
+	a.must(err, "consume")
+	receive := func(want string) (d amqp.Delivery) {
+		t.Helper()
+		select {
+		case d = <-deliveries:
+		case <-time.After(recoveryTimeout):
+		}
+		if string(d.Body) != want {
+			t.Fatalf("the consumer received %q, want %q", d.Body, want)
+		}
+		return d
+	}
+
 	publishBody(t, other, "before", queue)
 	a.must(a.c.SameChecksums(recoveryTimeout), "wait for the followers")
 	survivor.Kill()
 	a.awaitLeaders(other, survivor)
 	a.waitAvailable(other)
-	publishBody(t, other, "lost", queue, queue, queue)
+	publishBody(t, other, "lost", queue, queue, queue, "held")
+	held := receive("lost")
 	for _, n := range lost {
 		n.Kill()
 	}
@@ -68,7 +89,14 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	for _, id := range stopped {
 		wantCommand(t, other, fmt.Sprintf("cluster recover %d --accept-loss", id), 0, "continues from node")
 	}
-	publishBody(t, other, "after", queue)
+	publishBody(t, other, "after", queue, "held")
+
+	// The new message has the offset of the lost one, whose ack must not settle it.
+	reused := receive("after")
+	a.must(held.Ack(false), "ack the lost message")
+	a.must(reused.Nack(false, true), "requeue the new message")
+	receive("after")
+
 	harness.Wait(t, recoveryTimeout, "the group has three voters again", func() bool {
 		s, err := other.Status()
 		return err == nil && len(s.Groups[group].Voters) == 3 && s.Groups[group].Leader != ""

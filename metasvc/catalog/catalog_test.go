@@ -277,7 +277,11 @@ func ops(t *rapid.T) []Op {
 			id := kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))
 			return rapid.SampledFrom([]Op{EndProcess{id}, FenceProcess{id, true}, FenceProcess{id, false}}).Draw(t, "op")
 		case 13:
-			return PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b", n}, Bootstrap: n, Ready: true, Pinned: true}}
+			epoch := rapid.Uint32Range(0, 2).Draw(t, "epoch")
+			return rapid.SampledFrom([]Op{
+				PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b", n}, Bootstrap: n, Ready: true, Pinned: true, Epoch: epoch, Survivor: n}},
+				PutSettings{Settings{DataGroups: int(epoch), ReplicationFactor: 5, ReplaceAfter: 7, Heartbeat: 9}},
+			}).Draw(t, "op")
 		case 14:
 			return DropBinding{bd}
 		default:

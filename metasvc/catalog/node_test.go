@@ -122,3 +122,10 @@ func TestForgetNodes(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestDataGroupEpochFallsOnlyInANewCluster(t *testing.T) {
+	outdated := PutDataGroup{DataGroup{ID: 1, Ready: true, Replicas: []string{"1"}}}
+	s := with(t, &State{}, PutDataGroup{DataGroup{ID: 1, Ready: true, Replicas: []string{"2"}, Epoch: 1, Survivor: "2"}})
+	refused(t, s, kernel.CodePrecondition, outdated)
+	with(t, s, ForgetNodes{}, outdated)
+}
