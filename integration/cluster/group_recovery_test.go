@@ -92,6 +92,16 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	publishBody(t, other, "after", queue, "held")
 
 	// The new message has the offset of the lost one, whose ack must not settle it.
+	select {
+	case d, open := <-deliveries:
+		if open {
+			t.Fatalf("the consumer that holds a lost message received %q, want it cancelled", d.Body)
+		}
+	case <-time.After(recoveryTimeout):
+		t.Fatal("the consumer that holds a lost message was not cancelled")
+	}
+	deliveries, err = holder.ch.Consume("held", "", false, false, false, false, nil)
+	a.must(err, "consume again")
 	reused := receive("after")
 	a.must(held.Ack(false), "ack the lost message")
 	a.must(reused.Nack(false, true), "requeue the new message")

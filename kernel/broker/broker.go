@@ -137,7 +137,7 @@ func (b *Broker) startServices() {
 	b.Controller = controller.New(controller.Config{
 		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat), OnEnded: b.onEnded, Logger: b.log,
 	})
-	b.Groups = datagroup.New(datagroup.Config{Router: router, Outages: &b.outages, Discards: discards, Logger: b.log})
+	b.Groups = datagroup.New(datagroup.Config{Router: router, Epoch: n.Epoch, Outages: &b.outages, Discards: discards, Logger: b.log})
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,

@@ -37,6 +37,9 @@ type Config struct {
 	Discards *kernel.Discards
 	// Outages may be nil; appends then wait until an unreachable process has ended.
 	Outages Outages
+	// Epoch returns the epoch of a data group that this node leads; see raftgroup.Epoch. An offset
+	// may name different records in different epochs. It may be nil.
+	Epoch func(group uint32) uint32
 }
 
 // Client is a node's access to all data groups. It is safe for concurrent use.

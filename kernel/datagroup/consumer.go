@@ -113,11 +113,15 @@ func (m *consumer) joinAt(ctx context.Context, l *link) error {
 	defer m.op.Unlock()
 	m.mu.Lock()
 	done := m.done()
+	outdated := m.outdatedAt(l)
 	req := m.request(l)
 	a := &attachment{consumer: m, link: l, acksOnly: m.left}
 	m.mu.Unlock()
 	if done {
 		return nil
+	}
+	if outdated {
+		return errRecovered
 	}
 	inner, err := l.join(ctx, &req, a)
 	if err != nil {
@@ -133,6 +137,17 @@ func (m *consumer) joinAt(ctx context.Context, l *link) error {
 		go a.retire()
 	}
 	return nil
+}
+
+var errRecovered = kernel.Errorf(kernel.CodeFenced, "", "", "consumer cancelled: its data group was recovered from a replica that may lack its messages")
+
+// outdatedAt reports whether the consumer refers to offsets of an earlier epoch than l's. Its acks
+// could then settle other records, or it could skip them. The caller holds mu.
+func (m *consumer) outdatedAt(l *link) bool {
+	if m.last == nil || m.last.epoch == l.epoch {
+		return false
+	}
+	return m.resume != nil || len(m.acks) > 0 || !m.ledger.empty()
 }
 
 // request returns the request with which the consumer joins at l. The caller holds op and mu.

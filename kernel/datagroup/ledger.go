@@ -24,6 +24,8 @@ type ledger struct {
 	confirming  int // length of the prefix that a confirmer waits for
 }
 
+func (l *ledger) empty() bool { return l.held.empty() && l.lost.empty() && len(l.unconfirmed) == 0 }
+
 // delivered adds a batch. accepted means that it was settled on delivery.
 func (l *ledger) delivered(batch []kernel.Delivery, accepted bool) {
 	if accepted {

@@ -18,6 +18,7 @@ type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Consumer, er
 type link struct {
 	ctx       context.Context
 	leader    uint64 // identifies the leader and its term
+	epoch     uint32 // see Config.Epoch
 	join      joinFunc
 	paused    atomic.Bool // a leadership transfer is under way
 	confirmer confirmer

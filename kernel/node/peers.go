@@ -183,7 +183,7 @@ func (n *Node) transport(group uint32) func() (raft.Transport, error) {
 	if n.Cluster == nil {
 		return nil
 	}
-	return func() (raft.Transport, error) { return n.Cluster.Transport(group, raftgroup.Epoch(n.WAL.Group(group))) }
+	return func() (raft.Transport, error) { return n.Cluster.Transport(group, n.Epoch(group)) }
 }
 
 // source is where the data group gets segments that this node lacks.

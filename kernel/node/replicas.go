@@ -128,6 +128,9 @@ func (n *Node) dropReplica(id, epoch uint32, term, index uint64) error {
 	return store.ClearKV(n.kv, id)
 }
 
+// Epoch returns the epoch of this node's replica of a group; see raftgroup.Epoch.
+func (n *Node) Epoch(group uint32) uint32 { return raftgroup.Epoch(n.WAL.Group(group)) }
+
 // startEpoch implements cluster.Replicas.StartEpoch.
 func (n *Node) startEpoch(id, epoch uint32) error {
 	return datadir.StartEpoch(n.fs, n.cfg.DataDir, n.WAL.Group(id), n.ID(), epoch)
@@ -136,7 +139,7 @@ func (n *Node) startEpoch(id, epoch uint32) error {
 // clusterGroup describes a replica to the cluster.
 func (n *Node) clusterGroup(r Replica) *cluster.Replica {
 	return &cluster.Replica{
-		ID: r.ID, Epoch: raftgroup.Epoch(n.WAL.Group(r.ID)), Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
+		ID: r.ID, Epoch: n.Epoch(r.ID), Raft: r.Store.Raft(), Barrier: r.Store.Checkpoint,
 		FullyReplicated: func() bool { return r.Store.FullyReplicated() && r.Store.Raft().MayVote() },
 		MissingBytes:    r.Store.MissingBytes,
 		Segment:         func(id uint64) (cluster.Segment, int64, error) { return r.Store.OpenSegment(id) },

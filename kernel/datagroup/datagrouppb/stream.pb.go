@@ -1428,6 +1428,7 @@ type ConsumerEvents struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Events        []*ConsumerEvent       `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
 	Leader        uint64                 `protobuf:"fixed64,2,opt,name=leader,proto3" json:"leader,omitempty"` // in the first message: a random number that identifies the leader and its term
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`    // in the first message: the epoch of the data group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1472,6 +1473,13 @@ func (x *ConsumerEvents) GetEvents() []*ConsumerEvent {
 func (x *ConsumerEvents) GetLeader() uint64 {
 	if x != nil {
 		return x.Leader
+	}
+	return 0
+}
+
+func (x *ConsumerEvents) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
 	}
 	return 0
 }
@@ -2010,10 +2018,11 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x06filter\x18\x03 \x03(\fR\x06filter\x12\x1e\n" +
 	"\n" +
 	"unfiltered\x18\x04 \x01(\bR\n" +
-	"unfiltered\"b\n" +
+	"unfiltered\"x\n" +
 	"\x0eConsumerEvents\x128\n" +
 	"\x06events\x18\x01 \x03(\v2 .trivium.datagroup.ConsumerEventR\x06events\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\x06R\x06leader\"\x9e\x03\n" +
+	"\x06leader\x18\x02 \x01(\x06R\x06leader\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\"\x9e\x03\n" +
 	"\rConsumerEvent\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x128\n" +
 	"\x05reply\x18\x02 \x01(\v2 .trivium.datagroup.ConsumerReplyH\x00R\x05reply\x12?\n" +
