@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"fmt"
+	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -116,9 +118,10 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		n.Kill()
 	}
 	a.must(a.c.RunAll(lost...), "start the lost nodes")
+	// Without the catalog the nodes may not know their users, so only the log shows a leader.
+	leads := regexp.MustCompile(`failed to (appendEntries|heartbeat) to.* data_group=5 `)
 	harness.Wait(t, recoveryTimeout, "the lost replicas elect a leader among themselves", func() bool {
-		s, err := lost[0].Status()
-		return err == nil && len(s.Groups) > group && s.Groups[group].Leader != ""
+		return leads.MatchString(lost[0].Output() + lost[1].Output())
 	})
 	a.must(a.c.RunAll(rest...), "start the other nodes")
 	a.waitAvailable(lost[0])
@@ -131,7 +134,8 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	}
 	for _, n := range lost {
 		harness.Wait(t, recoveryTimeout, "the node reports its stale replica", func() bool {
-			return strings.Contains(n.Output(), "recovered from another replica")
+			log, err := os.ReadFile(n.Logs)
+			return err == nil && strings.Contains(string(log), "recovered from another replica")
 		})
 	}
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"path"
 	"slices"
@@ -54,7 +55,13 @@ func (n *Node) openStored() (groups []cluster.Replica, err error) {
 		if alone && g.Ready && !slices.Contains(ids, g.ID) {
 			ids = append(ids, g.ID)
 		}
+		if alone && g.Epoch > n.Epoch(g.ID) { // after a restore or a forced new cluster
+			err = errors.Join(err, raftgroup.SetEpoch(n.WAL.Group(g.ID), g.Epoch))
+		}
 	})
+	if err != nil {
+		return nil, err
+	}
 	slices.Sort(ids)
 	for _, id := range ids {
 		g, err := n.openReplica(id, alone)

@@ -41,14 +41,6 @@ func (op PutDataGroup) apply(s *State, res *Result) error {
 	return res.changed(op)
 }
 
-func (s *State) resetEpochs() {
-	s.dataGroups.Each(func(old *DataGroup) {
-		g := *old
-		g.Epoch, g.Survivor = 0, ""
-		s.dataGroups = s.dataGroups.Put(numberKey(g.ID), &g)
-	})
-}
-
 // DataGroup returns a data group by ID.
 func (s *State) DataGroup(id uint32) (*DataGroup, bool) {
 	g, ok := s.dataGroups.Get(numberKey(id))

@@ -59,8 +59,8 @@ type DrainNode struct {
 	Draining bool
 }
 
-// ForgetNodes drops all current and removed members, ends all processes and resets the epochs of
-// the data groups, so that the catalog can start a new cluster.
+// ForgetNodes drops all current and removed members and ends all processes, so that the
+// catalog can start a new cluster.
 type ForgetNodes struct{}
 
 // putRemoved restores a RemovedNode from a snapshot.
@@ -133,7 +133,6 @@ func (op putRemoved) apply(s *State, _ *Result) error {
 func (op ForgetNodes) apply(s *State, res *Result) error {
 	s.Processes(func(id kernel.ProcessID, _ string) { s.endProcess(id, res) })
 	s.nodes, s.removed = pmap.Map[*Node]{}, pmap.Map[*RemovedNode]{}
-	s.resetEpochs()
 	return res.changed(op)
 }
 

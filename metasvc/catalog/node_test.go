@@ -123,9 +123,9 @@ func TestForgetNodes(t *testing.T) {
 	}
 }
 
-func TestDataGroupEpochFallsOnlyInANewCluster(t *testing.T) {
+func TestDataGroupEpochNeverFalls(t *testing.T) {
 	outdated := PutDataGroup{DataGroup{ID: 1, Ready: true, Replicas: []string{"1"}}}
 	s := with(t, &State{}, PutDataGroup{DataGroup{ID: 1, Ready: true, Replicas: []string{"2"}, Epoch: 1, Survivor: "2"}})
 	refused(t, s, kernel.CodePrecondition, outdated)
-	with(t, s, ForgetNodes{}, outdated)
+	refused(t, with(t, s, ForgetNodes{}), kernel.CodePrecondition, outdated)
 }

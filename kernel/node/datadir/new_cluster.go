@@ -136,7 +136,7 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 			_, err = raftgroup.Isolate(w.Group(id), kept[id], file.RaftID())
 		}
 		if err == nil {
-			err = raftgroup.SetEpoch(w.Group(id), 0) // as catalog.ForgetNodes does
+			err = raftgroup.SetEpoch(w.Group(id), 0) // the next start takes the catalog's
 		}
 	}
 	if err == nil {
