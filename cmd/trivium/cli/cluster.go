@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -32,6 +33,7 @@ type raftGroupInfo struct {
 // nodeInfo is one node of a clusterInfo.
 type nodeInfo struct {
 	Name     string
+	Zone     string
 	State    kernel.NodeState
 	Draining bool
 	Leads    []uint32
@@ -131,8 +133,12 @@ func (a *app) printCluster(raw json.RawMessage) error {
 		}
 	}
 	fmt.Fprintln(a.out)
-	err := a.print(lists.Nodes, []column{{"node", "name"}, {"state", "state"}, {"leads", "leads"}, {"draining", "draining"},
-		{"disk low", "disk_low"}, {"disk slow", "disk_slow"}, {"zone", "zone"}, {"address", "address"}, {"version", "version"}})
+	columns := []column{{"node", "name"}, {"state", "state"}, {"leads", "leads"}, {"draining", "draining"},
+		{"disk low", "disk_low"}, {"disk slow", "disk_slow"}, {"address", "address"}, {"version", "version"}}
+	if slices.ContainsFunc(s.Nodes, func(n nodeInfo) bool { return n.Zone != "" }) {
+		columns = slices.Insert(columns, 1, column{"zone", "zone"})
+	}
+	err := a.print(lists.Nodes, columns)
 	if err != nil {
 		return err
 	}
