@@ -98,7 +98,7 @@ type ReplicaChecksum struct {
 	Group         uint32 // data group
 	Tenant, Topic string
 	Kind          TopicKind
-	Partition     uint64 // number within its data group; 0 = the group's tables and keyed state
+	Partition     uint64 // number within its data group; 0 = the group's tables and KV state
 	Index         uint64 // applied log index
 	Start, End    int64  // offsets
 	Records       uint64 // checksum of the records, the tables and KV state, or the catalog

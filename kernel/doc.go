@@ -9,6 +9,7 @@
 //	kernel/publish           routes and appends; dead letters, delays and topic routes
 //	kernel/consume           the consumers of a connection
 //	kernel/retained          retained messages and their index
+//	kernel/directreply       direct reply-to addresses, and replies to other nodes
 //	kernel/transient         subscriptions that are fed from memory
 //	kernel/consumergroup     Kafka offsets and group metadata
 //	kernel/topology          authorizes and commits declarations

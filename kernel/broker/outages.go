@@ -10,8 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// probeTime is how long no node must reach a process before its messages are dropped. It grows with
-// a raised cluster.heartbeat. The mark takes another lease, and both must fit in two seconds.
+// probeTime is how long a process must be unreachable from all nodes before its messages are
+// dropped. It grows with cluster.heartbeat. Marking its queues as incomplete takes up to one more
+// lease, and both must fit in two seconds.
 const probeTime = 600 * time.Millisecond
 
 // outages implements datagroup.Outages, and closes the owners of incomplete queues on this node.

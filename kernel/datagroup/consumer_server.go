@@ -342,7 +342,7 @@ func (m *servedConsumer) join(msg *datagrouppb.ConsumerJoin, reply *datagrouppb.
 	return nil
 }
 
-// forget abandons the consumer. It is called once, by whoever removes it from the stream.
+// forget abandons the consumer. It is called once, by the goroutine that removes it from the stream.
 func (m *servedConsumer) forget() {
 	defer m.stream.joined.Done()
 	m.joining.Lock()

@@ -13,8 +13,8 @@ import (
 
 type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Consumer, error)
 
-// link is this node's way to one leader for its consumers: a local term or a consumer stream. When
-// its context ends, the consumers join again.
+// link connects this node's consumers to one leader, through a local term or a consumer stream.
+// When its context ends, the consumers join again.
 type link struct {
 	ctx       context.Context
 	leader    uint64 // identifies the leader and its term

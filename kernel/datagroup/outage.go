@@ -14,7 +14,7 @@ const (
 	// probeDelay is how long a process may leave a request unanswered before its node is probed,
 	// and the pause between probes.
 	probeDelay = 100 * time.Millisecond
-	// markTimeout limits the time between a probe and the catalog change that rests on it.
+	// markTimeout limits the time between a probe and the catalog change that depends on its result.
 	markTimeout = 5 * time.Second
 )
 

@@ -32,8 +32,8 @@ func TestLogUnitFollowsTheVolume(t *testing.T) {
 	}
 }
 
-// TestNodeStartsOnALowDisk: with less room than the keyed state's files need it
-// is kept in memory, so that the node starts and can be drained.
+// TestNodeStartsOnALowDisk checks that the KV state is kept in memory if the disk has no space
+// for its files, so that the node starts and can be drained.
 func TestNodeStartsOnALowDisk(t *testing.T) {
 	for free, onDisk := range map[int64]bool{kv.MinFreeBytes + datadir.MaxLogUnit - 1: false, kv.MinFreeBytes + 2*datadir.MaxLogUnit: true} {
 		dir := t.TempDir()

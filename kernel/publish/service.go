@@ -122,7 +122,8 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 // ErrNoLease refuses a publish on a node whose view of the catalog may be out of date.
 var ErrNoLease error = &kernel.Error{Code: kernel.CodePressure, Detail: "no leader is available"}
 
-// admit returns CodePressure if clients may not publish now. It waits out a brief lapse of the lease.
+// admit returns CodePressure if clients may not publish now. If the lease has just expired, it
+// waits for the renewal.
 func (s *Service) admit(stop <-chan struct{}) error {
 	if !s.cfg.Controller.AwaitRenewal(stop) {
 		return ErrNoLease

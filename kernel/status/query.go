@@ -16,8 +16,9 @@ import (
 const (
 	// queryTimeout limits the wait for a node that answered its last call.
 	queryTimeout = 3 * time.Second
-	// retryTimeout limits the wait for a node that did not or is fenced, and for a group without a
-	// leader. The background poll always waits for queryTimeout, so a slow node does not stay excluded.
+	// retryTimeout limits the wait for a node that did not answer its last call or is fenced, and for
+	// a group without a leader. The background poll always waits for queryTimeout, so a slow
+	// node does not stay excluded.
 	retryTimeout = 100 * time.Millisecond
 	// usageTimeout limits the wait of a new connection or channel for the nodes' quota figures.
 	usageTimeout = time.Second

@@ -29,7 +29,7 @@ const (
 func (s *Service) Sync(ctx context.Context) error { return s.sync(ctx, true) }
 
 // SyncRetained is Sync for durable subscriptions, which the other nodes know from the catalog. It
-// does not wait again for a node that the change of the catalog has waited for in vain.
+// does not wait again for a node that failed to apply the catalog change within a lease.
 func (s *Service) SyncRetained(ctx context.Context) error { return s.sync(ctx, false) }
 
 func (s *Service) sync(ctx context.Context, filters bool) error {
@@ -88,8 +88,8 @@ func allFenced(state *catalog.State, processes map[kernel.ProcessID]string) bool
 }
 
 // findFailed sends the processes that a Sync need not wait for, repeatedly until ctx ends. With
-// filters, it sends none before the announcement of the version is complete. Without, the
-// announcement only gives a failed process a change to miss.
+// filters, it sends none before the announcement of the version is complete. Without filters,
+// the announcement serves only to detect the processes that do not apply catalog changes.
 func (s *Service) findFailed(ctx context.Context, version uint64, filters bool, failed chan<- []kernel.ProcessID) {
 	for announce := filters; ; announce = true {
 		var revision uint64

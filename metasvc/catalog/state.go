@@ -20,7 +20,7 @@ type ShareGroup struct {
 	Topic     kernel.TopicID
 	Owner     bool // unsettled records are not deleted
 	FromStart bool // started at the first record instead of the end
-	// Start is store.GroupSpec.Start.
+	// Start is store.ShareGroupSpec.Start.
 	Start kernel.Position
 	Auto  bool // created by a subscription and deleted with the last one
 	// AcquiredLimit is the delivery limit of a group that Kafka created. It is 0 for

@@ -46,7 +46,7 @@ type Config struct {
 	// its only member. Otherwise the values in the catalog apply, and a difference is reported.
 	Settings catalog.Settings
 	// Defaulted names those of Settings that the operator did not set, such as "cluster.heartbeat".
-	// They never replace the cluster's values and are no mismatch.
+	// They never replace the cluster's values and are not reported as mismatches.
 	Defaulted []string
 	// Compared holds other settings that should be equal on all nodes, by name. They are only reported.
 	Compared map[string]string

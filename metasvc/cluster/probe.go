@@ -12,8 +12,8 @@ import (
 const pingSteps = 6
 
 // Unreachable reports whether no node reaches a member: this node and all others that answer have
-// pinged it in vain for the given time, and together they are a majority. It is therefore false on
-// a node that is cut off itself. It returns as soon as a ping succeeds.
+// pinged it without a reply for the given time, and together they are a majority. It is therefore
+// false on a node that is cut off itself. It returns as soon as a ping succeeds.
 func (mgr *Manager) Unreachable(ctx context.Context, raftID string, wait time.Duration) bool {
 	// A member that has failed as well delays the result by this margin.
 	ctx, cancel := context.WithTimeout(ctx, wait+wait/2)

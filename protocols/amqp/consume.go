@@ -18,7 +18,7 @@ const (
 )
 
 // consumer reads a share group, created by basic.consume or basic.get. It
-// implements kernel.Consumer.
+// implements kernel.Receiver.
 type consumer struct {
 	ch     *channel
 	tag    string
@@ -151,7 +151,7 @@ func (k *consumer) waitsForMemory() bool {
 	return true
 }
 
-// Admit implements kernel.Admitter. It reserves output budget for a large batch before
+// Admit implements kernel.FlowController. It reserves output budget for a large batch before
 // it is encoded. Without budget, the batch stays in the queue.
 func (k *consumer) Admit(records, bytes int) bool {
 	o := k.ch.c.out
@@ -210,7 +210,7 @@ func (c *conn) refillCredit() {
 	o.mu.Unlock()
 }
 
-// Deliver implements kernel.Consumer: it encodes into the connection's buffer.
+// Deliver implements kernel.Receiver: it encodes into the connection's buffer.
 func (k *consumer) Deliver(batch []kernel.Delivery) {
 	c := k.ch.c
 	o := c.out
@@ -260,7 +260,7 @@ func (k *consumer) observeSize(bytes int) {
 	k.avgBytes = max(bytes, k.avgBytes-k.avgBytes/4, 1)
 }
 
-// Ended implements kernel.Consumer. It sends basic.cancel if the client has the
+// Ended implements kernel.Receiver. It sends basic.cancel if the client has the
 // consumer_cancel_notify capability. A consumer timeout closes the channel instead.
 func (k *consumer) Ended(reason error) {
 	if kernel.CodeOf(reason) == kernel.CodeTimeout {

@@ -114,8 +114,8 @@ func (c brokerClient) Publisher(done kernel.Completion) publisher {
 }
 
 // awaitLease returns nil if this node's topics and permissions are current, and CodeUnavailable
-// otherwise. It waits out a brief lapse of the lease, and then for at most leaderWaitTimeout per
-// outage and connection. awaitLease is safe for concurrent use.
+// otherwise. It waits for the renewal of a lease that has just expired, and then for at most
+// leaderWaitTimeout per outage and connection. awaitLease is safe for concurrent use.
 func (c *conn) awaitLease() error {
 	if c.srv.node.AwaitRenewal(c.drain.Done()) {
 		if c.leaseDeadline.Load() != nil {

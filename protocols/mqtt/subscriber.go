@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// subscriber connects one subscription to its connection. It implements kernel.Consumer
-// for durable subscriptions and kernel.LiveSubscriber for transient ones. sender.mu guards
+// subscriber connects one subscription to its connection. It implements kernel.Receiver
+// for durable subscriptions and kernel.TransientSubscriber for transient ones. sender.mu guards
 // consumer and the fields after it.
 type subscriber struct {
 	conn       *conn
@@ -61,7 +61,7 @@ func (f *subscriber) usesWindow() bool { return f.consumer != nil && f.qos > 0 }
 // ended reports whether the subscriber's unsent messages must be dropped.
 func (f *subscriber) ended() bool { return f.gone && !f.replaced }
 
-// Deliver implements kernel.Consumer.
+// Deliver implements kernel.Receiver.
 func (f *subscriber) Deliver(batch []kernel.Delivery) {
 	now := kernel.Millis()
 	s := &f.conn.out
@@ -79,7 +79,7 @@ func (f *subscriber) Deliver(batch []kernel.Delivery) {
 	s.unlock()
 }
 
-// Ended implements kernel.Consumer. An MQTT server cannot cancel a single subscription, so
+// Ended implements kernel.Receiver. An MQTT server cannot cancel a single subscription, so
 // Ended closes the connection.
 func (f *subscriber) Ended(reason error) {
 	code := wire.AdministrativeAction
@@ -89,7 +89,7 @@ func (f *subscriber) Ended(reason error) {
 	f.conn.end(code, "subscription "+f.filter+" ended: "+reasonString(reason), reason)
 }
 
-// Offer implements kernel.LiveSubscriber.
+// Offer implements kernel.TransientSubscriber.
 func (f *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	if f.noLocal && m.Origin == f.conn.client.ID() {
 		return true
@@ -107,7 +107,7 @@ func (f *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	return s.sendTransient(f, m)
 }
 
-// Writable implements kernel.LiveSubscriber.
+// Writable implements kernel.TransientSubscriber.
 func (f *subscriber) Writable() <-chan struct{} {
 	s := &f.conn.out
 	s.mu.Lock()
@@ -118,7 +118,7 @@ func (f *subscriber) Writable() <-chan struct{} {
 	return s.space
 }
 
-// Overflow implements kernel.LiveSubscriber.
+// Overflow implements kernel.TransientSubscriber.
 func (f *subscriber) Overflow() {
 	s := &f.conn.out
 	s.overflowed.Store(true)

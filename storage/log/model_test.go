@@ -100,7 +100,7 @@ func (m *machine) compact(index uint64, ids []byte) *Plan {
 	return m.log.Merge(index, segments...)
 }
 
-// neighbours returns the encoded IDs of a few random adjacent segments.
+// adjacentSources returns the encoded IDs of a few random adjacent segments.
 func (m *machine) adjacentSources(rng *rand.Rand) []byte {
 	var ids []byte
 	segments := m.log.Segments()

@@ -169,7 +169,7 @@ func (g *Group) LastIndex() uint64 {
 }
 
 // LastChange returns the index of the last command or configuration in the log, committed or not,
-// or AppliedIndex if that is higher. It errs on the high side while the log is being truncated.
+// or AppliedIndex if that is higher. The result may be too high while the log is being truncated.
 func (g *Group) LastChange() uint64 {
 	applied := g.AppliedIndex()
 	var entry raft.Log

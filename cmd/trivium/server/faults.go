@@ -24,9 +24,9 @@ const faultsVariable = "FAULTY_TRIVIUM"
 type faultCommand struct {
 	Clear bool          `json:"clear"`
 	Op    string        `json:"op"`    // sync, write, ...: adds a rule
-	Name  string        `json:"name"`  // see vfs.Rule
-	After int           `json:"after"` // see vfs.Rule
-	Times int           `json:"times"` // see vfs.Rule
+	Name  string        `json:"name"`  // see vfstest.Rule
+	After int           `json:"after"` // see vfstest.Rule
+	Times int           `json:"times"` // see vfstest.Rule
 	Error string        `json:"error"` // EIO, ENOSPC or empty
 	Delay time.Duration `json:"delay"` // nanoseconds
 	Full  bool          `json:"full"`  // report no free disk space

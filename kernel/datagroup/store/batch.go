@@ -81,7 +81,7 @@ func (b *Batch) Configure(info ShareGroupInfo, owner bool, l kernel.Limits, revi
 	b.limited = append(b.limited, info.Spec.Topic)
 }
 
-// DropShareGroup removes a share group. Its consumers get Ended.
+// DropGroup removes a share group. Its consumers get Ended.
 func (b *Batch) DropGroup(id ShareGroupID, revision uint64) {
 	b.add(fsm.DropGroupCommand(id, revision))
 }

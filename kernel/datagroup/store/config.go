@@ -16,8 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Config configures a data group. An in-memory group has no ID, WAL, KV, Budget or Raft;
-// see OpenVolatile. The caller owns WAL, KV and Cache and closes them after the group.
+// Config configures a Replica. An in-memory group has no ID, WAL, KV, Budget or Raft;
+// see OpenVolatile. The caller owns WAL, KV and Cache and closes them after the replica.
 type Config struct {
 	ID    uint32 // number of its Raft group; 0 is the catalog's
 	FS    vfs.FS
@@ -36,31 +36,31 @@ type Config struct {
 	// Boot identifies this process's log entries; 0 picks a random number.
 	Boot   uint64
 	Limits Limits
-	// Discards counts discarded records; nil = a counter of the group's own.
+	// Discards counts discarded records; nil = a counter of the replica's own.
 	Discards *kernel.Discards
 	// AwaitClaims makes each term begin with a claim period, which lasts until Replica.EndClaims.
 	AwaitClaims bool
 	// Watch receives KV writes, including replayed ones, in log order: after Get sees them
 	// and before they are confirmed. The slices are valid only during the call, which must
-	// not block or call the group. It may be nil.
+	// not block or call the replica. It may be nil.
 	Watch func(index uint64, written []kernel.KV)
 	// OnDeadLetters publishes a batch of dead letters and calls Done for each, from any
 	// goroutine. It runs on its own goroutine. If nil, dead letters are dropped.
 	OnDeadLetters func(*DeadLetterBatch)
 	// OnDisk reports low disk space before the first refused publish, and recovery after
-	// the last. free and floor are bytes. It must not block or call the group, and may be
+	// the last. free and floor are bytes. It must not block or call the replica, and may be
 	// nil.
 	OnDisk func(low bool, free, floor int64)
 	// OnCorruption reports each unreadable range that a scrub pass finds. It must not block,
 	// and may be nil.
 	OnCorruption func(topic kernel.TopicID, partition int32, bad CorruptRange)
 	// Hold returns an error while publishes are to be refused, for a reason outside
-	// the group. It is called for each, and must not block. May be nil.
+	// the replica. It is called for each publish, and must not block. May be nil.
 	Hold func() error
-	// OnLead reports leadership changes in order, after the group starts or stops serving.
+	// OnLead reports leadership changes in order, after the replica starts or stops serving.
 	// It must not block, and may be nil.
 	OnLead func(raftgroup.Leadership)
-	// OnFailure is called when the group cannot go on; the node should stop
+	// OnFailure is called when the replica cannot continue; the node should stop
 	// then. It must not call Close itself, which would wait for it. May be nil.
 	OnFailure func(error)
 }
@@ -77,7 +77,7 @@ type Raft struct {
 	KeepPeers int64 // the same with peers; 0 = 64 MiB
 }
 
-// Limits bounds a group's resources. Zero fields take their defaults.
+// Limits bounds a replica's resources. Zero fields take their defaults.
 type Limits struct {
 	// RecordBytes is the largest record or batch: 16 MiB of payload, and room
 	// for its headers.

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 )
 
-// Metrics holds a group's counters since it was opened. They are safe for concurrent
+// Metrics holds a replica's counters since it was opened. They are safe for concurrent
 // use.
 type Metrics struct {
 	machineMetrics

@@ -54,7 +54,7 @@ func Open(cfg Config) (*Replica, error) {
 	return g, nil
 }
 
-// openState makes a group and loads its checkpoint. No goroutine runs yet, and
+// openState creates a replica and loads its checkpoint. No goroutine runs yet, and
 // it has no log.
 func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error) {
 	var none checkpoint.Meta
@@ -170,7 +170,7 @@ func (rep *Replica) checkDisk() error {
 // flushLags reports whether publishers should wait for flushes to catch up.
 func (rep *Replica) flushLags() bool { return rep.snapshots.Behind() && !rep.snapshots.Failing() }
 
-// deferredFSM blocks calls until the group is fully constructed.
+// deferredFSM blocks calls until the replica is fully constructed.
 type deferredFSM struct {
 	wired <-chan struct{}
 	*fsm.Machine

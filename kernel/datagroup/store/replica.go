@@ -16,7 +16,7 @@ import (
 )
 
 // Replica is this node's replica of a data group. It is safe for concurrent use. Methods
-// that wait must not be called from the group's callbacks.
+// that wait must not be called from the replica's callbacks.
 type Replica struct {
 	cfg      Config
 	limits   Limits
@@ -46,10 +46,10 @@ type Replica struct {
 	ready   readiness
 	drivers drivers
 	close   sync.Once
-	closing func() error // ends the log under the group
+	closing func() error // closes the replica's log
 }
 
-// newReplica makes the parts and wires them, without a log and goroutines.
+// newReplica returns a replica that has no log and runs no goroutines yet.
 func newReplica(cfg Config) *Replica {
 	if cfg.Discards == nil {
 		cfg.Discards = kernel.NewDiscards(cfg.Logger)
@@ -140,12 +140,12 @@ func (rep *Replica) onUnlead() {
 	}
 }
 
-// fail stops the group permanently after a fatal error.
+// fail stops the replica permanently after a fatal error.
 func (rep *Replica) fail(err error) {
 	rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("data group has failed")
 	rep.setLeading(0)
 	rep.ready.set(0)
-	// The caller holds state machine locks, and the callback may close the group.
+	// The caller holds state machine locks, and the callback may close the replica.
 	rep.drivers.spawn(func() {
 		rep.prop.stepDown()
 		if rep.cfg.OnFailure != nil {
@@ -154,9 +154,8 @@ func (rep *Replica) fail(err error) {
 	})
 }
 
-// Close stops the group: publishes in flight whose outcome is not known are
-// completed with CodeUnknown, consumers get Ended. Nothing is left running.
-// Idempotent.
+// Close stops the replica and all its goroutines. Publishes whose outcome is not known complete
+// with CodeUnknown, and consumers get Ended. Close is idempotent.
 func (rep *Replica) Close() {
 	rep.close.Do(func() {
 		rep.finish()
@@ -214,21 +213,21 @@ func (rep *Replica) commitSettled(ctx context.Context) {
 	}
 }
 
-// Ready returns nil while the group leads and serves, else CodeUnavailable.
+// Ready returns nil while the replica leads and serves, else CodeUnavailable.
 func (rep *Replica) Ready() error { return rep.ready.err() }
 
-// WaitReady waits until the group leads and serves: the whole log has been
-// applied, to the groups and to the KV state.
+// WaitReady waits until the replica leads and serves: the whole log has been
+// applied to the share groups and to the KV state.
 func (rep *Replica) WaitReady(ctx context.Context) error { return rep.ready.wait(ctx) }
 
-// Metrics returns the group's counters.
+// Metrics returns the replica's counters.
 func (rep *Replica) Metrics() *Metrics { return &rep.metrics }
 
 // Append adds r to every partition of set, in the order of the calls. It
 // copies r. An error (CodeTooLarge; CodeUnavailable: not leading or stopped;
-// CodePressure: the disk is low, or Config.Hold says so; CodeLimit: far too much is in
+// CodePressure: the disk is low, or Config.Hold refuses; CodeLimit: too many bytes are in
 // flight) means that nothing happened; otherwise done.Completed(token) follows
-// exactly once, on a goroutine of the group. done may be nil; its dynamic type
+// exactly once, on a goroutine of the replica. done may be nil; its dynamic type
 // must be comparable (a pointer). It does not wait: see Wait. A target that is
 // full and rejects (kernel.ErrQueueFull) is left out and is the outcome, perhaps from
 // within the call.
@@ -246,10 +245,10 @@ func (rep *Replica) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Com
 }
 
 // AppendBatch adds a ready RecordBatch, which the caller has validated and the
-// group copies, to a partition. A batch with a producer id is checked when
+// replica copies, to a partition. A batch with a producer id is checked when
 // applied: a repeated one completes with the offset of the first, else
 // CodeSequenceGap or CodeFenced. Errors as for Append, CodeCorrupt for bytes that
-// are not exactly one batch, and CodeLimit for a full group that rejects.
+// are not exactly one batch, and CodeLimit for a full share group that rejects.
 // If p takes the batch, so do the partitions in also; it is stored once.
 func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64, also ...PartitionID) error {
 	if len(batch) > rep.limits.RecordBytes {
@@ -265,13 +264,13 @@ func (rep *Replica) AppendBatch(p PartitionID, batch []byte, done kernel.Complet
 
 // Wait holds a publisher back while more bytes are in flight than the budget
 // allows or flushes lag, at most two seconds or until stop is closed.
-// It returns CodeUnavailable if the group has stopped.
+// It returns CodeUnavailable if the replica has stopped.
 func (rep *Replica) Wait(stop <-chan struct{}) error { return rep.prop.wait(stop) }
 
-// Topics lists the topics in the group.
+// Topics lists the topics in the data group.
 func (rep *Replica) Topics() []TopicInfo { return rep.fsm.TopicInfos() }
 
-// Groups lists the share groups in the group.
+// Groups lists the share groups in the data group.
 func (rep *Replica) Groups() []ShareGroupInfo { return rep.fsm.GroupInfos() }
 
 // Published returns how many records were appended to a topic since the

@@ -19,7 +19,7 @@ type SegmentFile interface {
 	io.Closer
 }
 
-// Raft returns the group's Raft group, nil for a volatile group.
+// Raft returns the replica's Raft group, or nil for an in-memory group.
 func (rep *Replica) Raft() *raftgroup.Group { return rep.raft.Load() }
 
 // FullyReplicated reports whether this replica has every segment file. Reads of missing
@@ -65,7 +65,7 @@ func (rep *Replica) openCheckpoint() (SegmentFile, int64, error) {
 	return s, s.Size(), nil
 }
 
-// sentSegment lets go of its segment when it is closed.
+// sentSegment releases its segment when it is closed.
 type sentSegment struct {
 	*io.SectionReader
 	release func()

@@ -31,7 +31,7 @@ type sequence struct {
 type producer struct {
 	producerKey
 	epoch      int16
-	batches    []sequence // oldest first, at most producerBatches
+	batches    []sequence // oldest first, at most ProducerBatches
 	prev, next *producer  // ring by time of last use
 }
 
