@@ -234,7 +234,7 @@ func (b *job) messages() error {
 
 // awaitCatalog waits until the local catalog has applied all confirmed changes.
 func (b *job) awaitCatalog(ctx context.Context) error {
-	index, err := b.node.Barrier(ctx, metasvc.CatalogGroup)
+	index, err := b.barrier(ctx, metasvc.CatalogGroup)
 	if err != nil {
 		return err
 	}

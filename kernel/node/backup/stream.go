@@ -246,13 +246,13 @@ func (r *remoteReplica) copyFiles(b *job, dir string) error {
 func (b *job) open(ctx context.Context, id uint32) (replica, error) {
 	store, ok := b.node.Replica(id)
 	if !ok {
-		stream, err := b.node.Fetch(b.ctx, id)
+		stream, err := b.fetch(ctx, id)
 		if err != nil {
 			return nil, err
 		}
 		return openRemote(stream)
 	}
-	index, err := b.node.Barrier(ctx, id)
+	index, err := b.barrier(ctx, id)
 	if err != nil {
 		return nil, err
 	}

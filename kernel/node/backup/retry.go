@@ -1,0 +1,50 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+const (
+	// leaderWait is how long a backup retries a request to a group's leader. It outlasts several
+	// elections, and still lets a backup report a lost quorum well before backupBarrier.
+	leaderWait = 30 * time.Second
+
+	retryMin = 50 * time.Millisecond
+	retryMax = 2 * time.Second
+)
+
+// barrier is Source.Barrier across leader changes.
+func (b *job) barrier(ctx context.Context, group uint32) (index uint64, err error) {
+	retry(ctx, func() bool {
+		index, err = b.node.Barrier(ctx, group)
+		return kernel.Unserved(err)
+	})
+	return index, err
+}
+
+// fetch is Source.Fetch across leader changes. It retries every error, because those of a stream
+// have no code. ctx ends only the retries; the stream lasts as long as the job.
+func (b *job) fetch(ctx context.Context, group uint32) (stream io.ReadCloser, err error) {
+	retry(ctx, func() bool {
+		stream, err = b.node.Fetch(b.ctx, group)
+		return err != nil
+	})
+	return stream, err
+}
+
+// retry calls attempt until it returns false, ctx ends or leaderWait has passed.
+func retry(ctx context.Context, attempt func() (again bool)) {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	for pause := retryMin; attempt() && ctx.Err() == nil; pause = min(2*pause, retryMax) {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
