@@ -27,6 +27,9 @@ func (l *Leader) collectClaims() {
 				Msg("nodes did not reclaim their deliveries after a leader change; those messages are delivered again")
 		}
 	}
+	if l.ctx.Err() != nil { // the store of a stopping node may still lead, and would drop unclaimed records
+		return
+	}
 	l.store.EndClaims(l.term)
 	close(l.claimsEnded)
 }
