@@ -3,16 +3,14 @@ package datagroup
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"math/rand/v2"
-	"os"
 	"runtime"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/seeds"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -20,18 +18,7 @@ import (
 
 // eachSeed runs TRIVIUM_HISTORIES histories from TRIVIUM_SEED on. A seed decides the faults and
 // their order; the scheduler adds the timing.
-func eachSeed(t *testing.T, run func(*testing.T, *rand.Rand)) {
-	setting := func(name string, otherwise uint64) uint64 {
-		if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
-			return n
-		}
-		return otherwise
-	}
-	first := setting("TRIVIUM_SEED", 1)
-	for seed := first; seed < first+setting("TRIVIUM_HISTORIES", 6) && !t.Failed(); seed++ {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { run(t, rand.New(rand.NewPCG(seed, 0))) })
-	}
-}
+func eachSeed(t *testing.T, run func(*testing.T, *rand.Rand)) { seeds.Each(t, 6, run) }
 
 // modelLog stands in for a replicated log. Appends stay in flight until the test commits them.
 type modelLog struct {

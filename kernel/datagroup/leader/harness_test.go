@@ -38,8 +38,11 @@ type fixture struct {
 	discards *kernel.Discards
 	ahead    atomic.Int64  // of the clock
 	lapsed   atomic.Bool   // the leader has no lease
-	rejoined chan struct{} // closed when other processes have answered; nil if they answer at once
+	rejoined chan struct{} // see beginClaims
 	alone    bool          // the group has no other replicas
+
+	// awaitNode returns when another process has answered a new leader. If it is nil, all answer at once.
+	awaitNode func(context.Context, kernel.ProcessID)
 
 	stop   func()
 	store  *store.Replica
@@ -109,7 +112,7 @@ func until(t testing.TB, what string, cond func() bool) {
 type peer struct{ conn grpc.ClientConnInterface }
 
 func (peer) Locate(l kernel.Location) (string, bool) {
-	if l.Process == otherProcess {
+	if l.Process >= otherProcess && l.Process < otherProcess+otherNodes {
 		return "other", false
 	}
 	return "leader", false
@@ -154,13 +157,10 @@ func (f *fixture) start(revision uint64) {
 	f.groups = datagroup.New(datagroup.Config{Router: f.router})
 	f.ops = f.groups.Ops(location)
 	f.host.Start(f.router, f.groups)
-	rejoined := f.rejoined
+	awaitNode := f.awaitNode
 	f.host.awaitRejoins = func(ctx context.Context, _ kernel.Location, id kernel.ProcessID) {
-		if rejoined != nil && id != 0 {
-			select {
-			case <-rejoined:
-			case <-ctx.Done():
-			}
+		if awaitNode != nil && id != 0 {
+			awaitNode(ctx, id)
 		}
 	}
 	f.host.Lead(1, f.store, f.store.Raft().Term())
@@ -168,7 +168,7 @@ func (f *fixture) start(revision uint64) {
 		f.leader, ok = f.host.Leader(location)
 		return ok
 	})
-	if rejoined == nil {
+	if awaitNode == nil {
 		<-f.leader.claimsEnded
 	}
 	f.stop = func() {

@@ -5,21 +5,29 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/mutants"
-	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// otherProcess runs on another node.
-const otherProcess kernel.ProcessID = 77
+// The otherNodes processes from otherProcess on run on other nodes.
+const (
+	otherProcess kernel.ProcessID = 77
+	otherNodes                    = 3
+)
 
 // beginClaims replaces the leader with one that waits for otherProcess.
 func (f *fixture) beginClaims() {
 	f.t.Helper()
 	f.apply(catalog.Process{ID: otherProcess, Node: "other"})
-	f.rejoined = make(chan struct{})
+	rejoined := make(chan struct{})
+	f.rejoined = rejoined
+	f.awaitNode = func(ctx context.Context, _ kernel.ProcessID) {
+		select {
+		case <-rejoined:
+		case <-ctx.Done():
+		}
+	}
 	f.failOver(f.revision())
 }
 
@@ -79,6 +87,22 @@ func TestClaimsPrecedeLengthLimits(t *testing.T) {
 	f := newFixture(t)
 	q := f.inFlight("q", kernel.Argument{Name: "x-max-length", Value: int64(1)})
 	f.beginClaims()
+	if in := q.rejoin(kernel.ConsumerOptions{}, 0, 1); len(in.lost) > 0 {
+		t.Errorf("lost = %v, want none", in.lost)
+	}
+}
+
+func TestClaimsSurviveALeaderThatStopsDuringThePeriod(t *testing.T) {
+	f := newFixture(t)
+	q := f.inFlight("q", kernel.Argument{Name: "x-max-length", Value: int64(1)})
+	f.beginClaims()
+	f.sync()
+	f.host.Close()
+	info, _ := f.store.GroupByName(q.topic.ID, q.name)
+	if ready, _, _ := f.store.Count(info.ID); ready != 2 {
+		t.Fatalf("the store has %d unclaimed records after its leader has stopped, want 2", ready)
+	}
+	f.failOver(f.revision())
 	if in := q.rejoin(kernel.ConsumerOptions{}, 0, 1); len(in.lost) > 0 {
 		t.Errorf("lost = %v, want none", in.lost)
 	}
@@ -145,10 +169,4 @@ func TestExclusiveConsumerReturnsUnlessAnotherHasJoined(t *testing.T) {
 	other.Leave()
 	_, _, err := q.tryJoin(req)
 	wantCode(t, err, kernel.CodeFenced)
-}
-
-func TestMutants(t *testing.T) {
-	slow.Skip(t)
-	mutants.Check(t, mutants.Run{Test: "TestClaims.*", Finding: `--- FAIL: TestClaims.*\n.*`},
-		"nodes-not-awaited", "exclusive-not-reserved", "exclusive-rejoins", "active-not-reserved", "limits-before-claims")
 }

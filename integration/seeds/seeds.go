@@ -1,0 +1,26 @@
+// Package seeds runs a randomized test once for each of a range of seeds.
+package seeds
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"testing"
+)
+
+// Each runs one subtest per seed until one fails. TRIVIUM_SEED sets the first seed, which is
+// otherwise 1, and TRIVIUM_HISTORIES overrides count.
+func Each(t *testing.T, count uint64, run func(*testing.T, *rand.Rand)) {
+	first := setting("TRIVIUM_SEED", 1)
+	for seed := first; seed < first+setting("TRIVIUM_HISTORIES", count) && !t.Failed(); seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { run(t, rand.New(rand.NewPCG(seed, 0))) })
+	}
+}
+
+func setting(name string, otherwise uint64) uint64 {
+	if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
+		return n
+	}
+	return otherwise
+}
