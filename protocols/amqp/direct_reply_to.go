@@ -34,7 +34,7 @@ func (k *replyConsumer) Reply(v *kernel.View) bool {
 		return false
 	}
 	if o.full() || v.Size >= kernel.LargeDelivery {
-		if !o.reserve(v.Size) {
+		if !o.reserveWithin(v.Size, o.replyOverdraft(v.Size)) {
 			return false
 		}
 		o.reserved -= v.Size // replaced by the encoded bytes

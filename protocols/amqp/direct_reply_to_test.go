@@ -66,6 +66,32 @@ func TestUnreadRepliesAreBounded(t *testing.T) {
 	})
 }
 
+// A client that exhausts the output budget costs other requesters no replies.
+func TestUnreadRepliesDoNotAffectOtherRequesters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode()
+		s := newServer(Config{OutTotal: 16 << 20}, n)
+		listen := func() string {
+			n.replies.Clear() // replyName needs a single address
+			r := piped(t, s)
+			t.Cleanup(func() { _ = r.nc.Close() })
+			r.open(0)
+			r.send(1, &wire.BasicConsume{Queue: replyToQueue, ConsumerTag: "tag", NoAck: true})
+			want[wire.BasicConsumeOk](r)
+			return n.replyName()
+		}
+		reply := &kernel.Record{Value: make([]byte, 100<<10)}
+		for stalled := listen(); n.reply(stalled, reply); {
+		}
+		other := listen()
+		for i := range 5 {
+			if !n.reply(other, reply) {
+				t.Fatalf("reply %d of 100 KiB to another client was discarded, want it buffered", i)
+			}
+		}
+	})
+}
+
 func TestRequestAfterCancelIsRejected(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))

@@ -125,10 +125,22 @@ func (o *outbox) overdraft(n int) int {
 	return 0
 }
 
+// replyOverdraft is overdraft for a direct reply, which cannot wait for the budget. Every client
+// that keeps up gets it, so that clients which do not read cost others no replies.
+func (o *outbox) replyOverdraft(n int) int {
+	if o.backlog() < fullBuffer {
+		return max(o.total.Limit()/4, n)
+	}
+	return 0
+}
+
 // reserve takes n bytes of the shared budget for the next append and reports whether
 // it succeeded. The caller holds mu.
-func (o *outbox) reserve(n int) bool {
-	if !o.total.Reserve(n, o.overdraft(n)) {
+func (o *outbox) reserve(n int) bool { return o.reserveWithin(n, o.overdraft(n)) }
+
+// reserveWithin is reserve with a given overdraft.
+func (o *outbox) reserveWithin(n, overdraft int) bool {
+	if !o.total.Reserve(n, overdraft) {
 		return false
 	}
 	o.reserved += n
