@@ -34,7 +34,7 @@ const (
 // LeaseFor returns the lease duration for a Raft heartbeat timeout.
 func LeaseFor(heartbeat time.Duration) time.Duration { return max(DefaultLease, 2*heartbeat) }
 
-// Config configures a Client. Lease must be the same on all nodes.
+// Config configures a Client. Lease may differ between nodes only if the catalog has settings.
 type Config struct {
 	Catalog *metasvc.Catalog
 	Router  *rpc.Router
@@ -47,6 +47,21 @@ type Config struct {
 	OnEnded func(id kernel.ProcessID)
 	Logger  zerolog.Logger
 }
+
+// clusterLease returns the lease duration for the heartbeat in the catalog. It differs from Lease
+// after a change of that setting, until the node restarts.
+func (cfg *Config) clusterLease() time.Duration {
+	if settings, ok := cfg.Catalog.State().Settings(); ok {
+		return LeaseFor(settings.Heartbeat)
+	}
+	return cfg.Lease
+}
+
+// ownLease returns the duration of this node's leases. It is at most any node's longestLease.
+func (cfg *Config) ownLease() time.Duration { return min(cfg.Lease, cfg.clusterLease()) }
+
+// longestLease returns how long the controller must assume that a lease lasts.
+func (cfg *Config) longestLease() time.Duration { return max(cfg.Lease, cfg.clusterLease()) }
 
 // outage returns the time after its last renewal at which a node becomes unavailable. It is longer
 // than an election: a follower takes up to three heartbeat timeouts to detect a failed leader, and

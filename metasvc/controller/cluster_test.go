@@ -52,6 +52,7 @@ type testNode struct {
 	transport *raft.InmemTransport
 	noCalls   atomic.Bool   // calls from and to the node fail
 	endedAs   atomic.Uint32 // last argument of OnEnded
+	ownLease  time.Duration // Config.Lease of the next start
 
 	onNextApply atomic.Pointer[func(*catalog.State)]
 }
@@ -106,7 +107,7 @@ func (n *testNode) openCatalog(servers []raftgroup.Server) {
 
 func (n *testNode) start() {
 	n.Client = New(Config{
-		Catalog: n.catalog, Router: n.router, Node: n.id, Logger: zerolog.Nop(),
+		Catalog: n.catalog, Router: n.router, Node: n.id, Lease: n.ownLease, Logger: zerolog.Nop(),
 		OnEnded: func(id kernel.ProcessID) { n.endedAs.Store(uint32(id)) },
 	})
 }

@@ -269,6 +269,30 @@ func TestFoundObjectDoesNotWaitForLaterChanges(t *testing.T) {
 	})
 }
 
+// After a change of cluster.heartbeat, nodes differ in Config.Lease until all have restarted.
+func TestLeaseImpliesFreshCatalogWhileHeartbeatsDiffer(t *testing.T) {
+	const slow = 2 * time.Second
+	for name, setting := range map[string]time.Duration{"raised": slow, "lowered": DefaultLease / 2} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, c *testCluster) {
+				leader, others := c.roles()
+				if _, err := leader.Do(t.Context(), catalog.PutSettings{Settings: catalog.Settings{Heartbeat: setting}}); err != nil {
+					t.Fatal(err)
+				}
+				n := others[0]
+				if err := n.Close(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				n.ownLease = LeaseFor(slow)
+				n.start()
+				c.await("the restarted node has a lease", n.HasLease)
+				n.isolate()
+				c.checkFresh(leader.update(t, increment("k")))
+			})
+		})
+	}
+}
+
 func TestLostProcessIsEnded(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, others := c.roles()

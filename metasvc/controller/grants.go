@@ -53,7 +53,7 @@ func (g *grants) track() (revision uint64, now time.Time) {
 	state := g.cfg.Catalog.State()
 	revision = state.Revision()
 	now = time.Now()
-	for len(g.commits) > 0 && now.Sub(g.commits[0].at) >= g.cfg.Lease {
+	for len(g.commits) > 0 && now.Sub(g.commits[0].at) >= g.cfg.longestLease() {
 		g.expired = g.commits[0].revision
 		g.commits = g.commits[1:]
 	}
@@ -87,7 +87,7 @@ func (g *grants) track() (revision uint64, now time.Time) {
 // excluded reports whether a process certainly has no lease. It may have got one just before
 // its fence was committed.
 func (g *grants) excluded(p *grant, now time.Time) bool {
-	return !p.fenced.IsZero() && now.Sub(p.fenced) >= g.cfg.Lease
+	return !p.fenced.IsZero() && now.Sub(p.fenced) >= g.cfg.longestLease()
 }
 
 // advance recomputes synced and returns the time that it used. The caller holds mu.
@@ -203,7 +203,7 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 		return left > 0
 	}
 	for _, c := range g.commits {
-		if c.revision > g.synced && pending(c.at, g.cfg.Lease) {
+		if c.revision > g.synced && pending(c.at, g.cfg.longestLease()) {
 			break
 		}
 	}
@@ -216,15 +216,15 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 			ops = append(ops, catalog.FenceProcess{ID: id})
 		case p.local:
 		case !fenced:
-			if !pending(p.renewed, leasesUntilFence*g.cfg.Lease) {
+			if !pending(p.renewed, leasesUntilFence*g.cfg.longestLease()) {
 				ops = append(ops, catalog.FenceProcess{ID: id, Fenced: true})
 			}
-		case !pending(p.fenced, g.cfg.Lease) && !pending(p.renewed, g.cfg.outage()+g.cfg.Grace):
+		case !pending(p.fenced, g.cfg.longestLease()) && !pending(p.renewed, g.cfg.outage()+g.cfg.Grace):
 			ops = append(ops, catalog.EndProcess{ID: id})
 		}
 	}
 	if len(ops) > 0 {
-		next = min(next, g.cfg.Lease/retriesPerLease) // in case a commit fails
+		next = min(next, g.cfg.longestLease()/retriesPerLease) // in case a commit fails
 	}
 	return ops, next
 }

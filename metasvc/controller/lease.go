@@ -67,9 +67,10 @@ func (l *lease) available() bool { return l.now() < time.Duration(l.outage.Load(
 func (l *lease) extend(id kernel.ProcessID, start time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	length := l.cfg.ownLease()
 	until, outage := forever, forever
 	if start != forever {
-		until = start + l.cfg.Lease - l.cfg.Lease/driftDivisor
+		until = start + length - length/driftDivisor
 		outage = start + l.cfg.outage()
 	}
 	if l.cfg.Catalog.State().LeaseLost(id) || until <= time.Duration(l.until.Load()) {
@@ -77,7 +78,7 @@ func (l *lease) extend(id kernel.ProcessID, start time.Duration) {
 	}
 	l.until.Store(int64(until))
 	l.outage.Store(int64(outage))
-	l.low.Reset(until - l.now() - l.cfg.Lease/2)
+	l.low.Reset(until - l.now() - length/2)
 	l.report()
 	l.changed.Broadcast()
 }

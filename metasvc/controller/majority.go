@@ -28,7 +28,7 @@ func (c *Client) renewWithoutController(ctx context.Context, id kernel.ProcessID
 		case <-ctx.Done():
 			return
 		}
-		c.lease.low.Reset(c.cfg.Lease / retriesPerLease) // a renewal postpones it
+		c.lease.low.Reset(c.cfg.ownLease() / retriesPerLease) // a renewal postpones it
 		if start := c.lease.now(); c.hasAppliedAll(ctx) {
 			c.lease.extend(id, start)
 		}
@@ -49,7 +49,7 @@ func (c *Client) hasAppliedAll(ctx context.Context) bool {
 
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease/2)
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.ownLease()/2)
 	defer cancel()
 	answers := make(chan bool, len(voters))
 	for _, voter := range voters {

@@ -144,5 +144,5 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	default:
 		c.lease.extend(id, start)
 	}
-	return start + c.cfg.Lease/renewalsPerLease - c.lease.now(), resp.GetEnded()
+	return start + c.cfg.ownLease()/renewalsPerLease - c.lease.now(), resp.GetEnded()
 }
