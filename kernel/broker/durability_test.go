@@ -51,7 +51,7 @@ func snapshot(t *testing.T, b *broker.Broker) string {
 	_, err := b.Groups.Ops(location).Sync(brokertest.Soon(t), &datagrouppb.SyncRequest{Revision: b.View.Revision()})
 	brokertest.Must(t, err)
 	store, _ := b.Node.Replica(location.Group)
-	for _, g := range store.Groups() {
+	for _, g := range store.ShareGroups() {
 		limits, _ := store.Limits(g.ID)
 		ready, held, _ := store.Count(g.ID)
 		add("group", fmt.Sprintf("%s %v %v %+v ready %d", g.Spec.Address.Tenant, g.Spec.Address, g.Spec.Owner, limits, ready+held))

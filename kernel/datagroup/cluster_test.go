@@ -219,11 +219,11 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 	}
 	batch := replica.NewBatch(store.VolatileTerm)
 	batch.CreatePartitions(&kernel.Topic{ID: topic, Partitions: 1}, []int32{0}, kernel.Retention{}, 1)
-	batch.CreateGroup(store.ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
+	batch.CreateShareGroup(store.ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topic, Owner: true, FromStart: true}, 1)
 	if err := batch.Commit(ctx); err != nil {
 		c.t.Fatal(err)
 	}
-	q := &testQueue{testCluster: c, loc: loc, store: replica, set: replica.Targets(replica.Topics()[0].Partitions[0].ID), id: replica.Groups()[0].ID}
+	q := &testQueue{testCluster: c, loc: loc, store: replica, set: replica.Targets(replica.Topics()[0].Partitions[0].ID), id: replica.ShareGroups()[0].ID}
 	q.moveTo(leader)
 	return q
 }

@@ -184,11 +184,11 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 // historyConsumer acks at random and checks its limits.
 type historyConsumer struct {
 	*testConsumer
-	pool    *kernel.SharedPrefetch // nil = none
-	pooled  *atomic.Int64          // unacked deliveries under pool
-	credit  int
-	owed    int // withdrawn credit that deliveries in progress may still use
-	unacked []int64
+	pool      *kernel.SharedPrefetch // nil = none
+	pooled    *atomic.Int64          // unacked deliveries under pool
+	credit    int
+	withdrawn int // withdrawn credit that deliveries in progress may still use
+	unacked   []int64
 }
 
 // TestConsumerHistories checks that credit and shared prefetch are never exceeded or leaked, and
@@ -218,8 +218,8 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 			h.testConsumer = queues[i%2].join(node, kernel.ConsumerOptions{SharedPrefetch: h.pool})
 			h.onDeliver = func(batch []kernel.Delivery) {
 				h.credit -= len(batch)
-				if h.credit+h.owed < 0 {
-					t.Errorf("violation: %d deliveries exceed the credit", -h.credit-h.owed)
+				if h.credit+h.withdrawn < 0 {
+					t.Errorf("violation: %d deliveries exceed the credit", -h.credit-h.withdrawn)
 				}
 				if h.pool != nil && pooled.Add(int64(len(batch))) > prefetch {
 					t.Errorf("violation: deliveries exceed the shared prefetch of %d", prefetch)
@@ -259,7 +259,7 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 		grant := max(8-h.credit, 0)
 		if !calm && rng.IntN(20) == 0 {
 			grant = -max(h.credit, 0)
-			h.owed = max(h.owed, -grant)
+			h.withdrawn = max(h.withdrawn, -grant)
 		}
 		h.credit += grant
 		h.Credit(grant)

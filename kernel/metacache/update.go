@@ -53,7 +53,7 @@ func (u *update) rebuild() {
 	u.after.Exchanges(func(x *kernel.Exchange) { u.apply(catalog.PutExchange{Exchange: *x}) })
 	u.after.Topics(func(t *kernel.Topic) { u.putTopic(t.ID) })
 	u.after.Bindings(func(b *catalog.Binding) { u.apply(catalog.PutBinding{Binding: *b}) })
-	u.after.Groups(func(g *catalog.ShareGroup) { u.updateRoute(g.Topic, g.Address.Group) })
+	u.after.ShareGroups(func(g *catalog.ShareGroup) { u.updateRoute(g.Topic, g.Address.Group) })
 }
 
 func (u *update) apply(op catalog.Op) {
@@ -142,7 +142,7 @@ func (u *update) dropTopic(id kernel.TopicID) {
 	if t, ok := u.before.TopicByID(id); ok {
 		d := u.draft(t.Tenant)
 		d.table = d.table.DropTopic(id)
-		u.before.GroupsOf(id, func(g *catalog.ShareGroup) { u.updateRoute(id, g.Address.Group) })
+		u.before.ShareGroupsOf(id, func(g *catalog.ShareGroup) { u.updateRoute(id, g.Address.Group) })
 	}
 }
 
@@ -161,7 +161,7 @@ func (u *update) updateSubscribed(id kernel.TopicID) {
 // subscribed reports whether a subscription reads a plain topic. Routing ignores the flag of
 // the other kinds, which may have very many groups.
 func subscribed(s *catalog.State, t *kernel.Topic) bool {
-	return t.Kind == kernel.Plain && s.AnyGroup(t.ID, func(g *catalog.ShareGroup) bool {
+	return t.Kind == kernel.Plain && s.AnyShareGroup(t.ID, func(g *catalog.ShareGroup) bool {
 		return g.Address.IsSession() || g.Auto && Declaration(t, g) == nil || s.Holders(t.ID, g.Address.Group) > 0
 	})
 }
@@ -172,10 +172,10 @@ func (u *update) updateRoute(topic kernel.TopicID, group string) {
 	if !ok {
 		return
 	}
-	if g, ok := u.after.Group(topic, group); ok {
+	if g, ok := u.after.ShareGroup(topic, group); ok {
 		d := u.draft(g.Address.Tenant)
 		d.routes = d.routes.Put(name, g)
-	} else if g, ok := u.before.Group(topic, group); ok {
+	} else if g, ok := u.before.ShareGroup(topic, group); ok {
 		d := u.draft(g.Address.Tenant)
 		d.routes = d.routes.Delete(name)
 	}

@@ -95,7 +95,7 @@ func Lookup(s *catalog.State, addr kernel.ShareGroupAddress) (*kernel.Topic, *ca
 	if !ok {
 		return nil, nil
 	}
-	g, _ := s.Group(topic.ID, addr.Group)
+	g, _ := s.ShareGroup(topic.ID, addr.Group)
 	return topic, g
 }
 

@@ -203,7 +203,7 @@ func (t *target) isBounded(v *metacache.View) bool {
 		if !ok || topic.Kind != kernel.Plain {
 			continue
 		}
-		state.GroupsOf(part.Topic, func(g *catalog.ShareGroup) {
+		state.ShareGroupsOf(part.Topic, func(g *catalog.ShareGroup) {
 			l := v.Limits(topic, g)
 			t.bounded = t.bounded || l != nil && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
 		})

@@ -23,7 +23,7 @@ const (
 // session's position. A periodic sweep keeps this work off the publish path.
 func (m *manager) limitBacklogs() {
 	topics := make(map[kernel.TopicID][]store.ShareGroupInfo)
-	for _, g := range m.store.Groups() {
+	for _, g := range m.store.ShareGroups() {
 		if !g.Spec.Address.IsSession() {
 			continue
 		}
@@ -96,7 +96,7 @@ func (r *record) logExpiredBacklog() {
 		if !ok || !addr.IsSession() {
 			continue
 		}
-		if g, ok := r.m.store.GroupByName(topic.ID, addr.Group); ok {
+		if g, ok := r.m.store.ShareGroupByName(topic.ID, addr.Group); ok {
 			ready, held, _, _, _ := r.m.store.Stats(g.ID)
 			messages += ready + held
 		}

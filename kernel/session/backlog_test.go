@@ -40,7 +40,7 @@ func TestSessionBacklog(t *testing.T) {
 	backlog := func(id string) int64 {
 		topic, g := metacache.Lookup(b.View.State(), kernel.SessionAddress("/", id, kernel.Filter, "x/#"))
 		store := brokertest.StoreOf(t, b, topic)
-		info, _ := store.GroupByName(topic.ID, g.Address.Group)
+		info, _ := store.ShareGroupByName(topic.ID, g.Address.Group)
 		ready, held, _ := store.Count(info.ID)
 		return ready + held
 	}

@@ -90,7 +90,7 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 		})
 		for _, m := range c.Consumers {
 			addr := m.Address.Kernel()
-			g, ok := s.Group(addr)
+			g, ok := s.ShareGroup(addr)
 			if !ok || m.Pull {
 				continue
 			}
@@ -100,7 +100,7 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 			}
 		}
 	}
-	s.MeasureGroups(ctx, groups, &statuspb.Detail{Consumers: math.MaxInt32})
+	s.MeasureShareGroups(ctx, groups, &statuspb.Detail{Consumers: math.MaxInt32})
 	states := map[consumerKey]*statuspb.ConsumerState{}
 	for _, g := range groups {
 		for _, m := range g.Stats.GetConsumers() {

@@ -35,7 +35,7 @@ func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsR
 			continue
 		}
 		addr := kernel.ShareGroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
-		if g, ok := v.l.Store().GroupByName(topic.ID, addr.Group); ok {
+		if g, ok := v.l.Store().ShareGroupByName(topic.ID, addr.Group); ok {
 			v.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
 		}
 	}
@@ -152,7 +152,7 @@ func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) 
 func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTotals {
 	loc, store := v.l.Location(), v.l.Store()
 	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
-	for _, g := range store.Groups() {
+	for _, g := range store.ShareGroups() {
 		addr := g.Spec.Address
 		if _, isRoute := addr.Route(); isRoute {
 			continue

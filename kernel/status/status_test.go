@@ -56,7 +56,7 @@ func TestListings(t *testing.T) {
 		t.Errorf("bindings: %v %v", from, to)
 	}
 	queues := b.Status.Queues("/")
-	b.Status.MeasureGroups(t.Context(), queues, nil)
+	b.Status.MeasureShareGroups(t.Context(), queues, nil)
 	if len(queues) != 1 || queues[0].Name != "q" || queues[0].Queue().Type != kernel.Quorum || queues[0].Stats.GetConsumerCount() != 1 || !queues[0].Spec.Owner {
 		t.Fatalf("queues: %+v", queues)
 	}
@@ -76,7 +76,7 @@ func TestListings(t *testing.T) {
 	m.Settle(kernel.Accept, 0, 0, 0)
 	soon := brokertest.Soon(t)
 	for {
-		b.Status.MeasureGroups(t.Context(), queues, &statuspb.Detail{Progress: true})
+		b.Status.MeasureShareGroups(t.Context(), queues, &statuspb.Detail{Progress: true})
 		progress := queues[0].Stats.GetProgress()
 		if len(progress) != 1 {
 			t.Fatalf("got progress %+v, want 1 partition", progress)
@@ -88,7 +88,7 @@ func TestListings(t *testing.T) {
 			t.Fatalf("progress stays at %+v", progress)
 		}
 	}
-	if groups := b.Status.GroupsOfTopic("/", "q"); len(groups) != 1 || groups[0].Address != kernel.QueueAddress("/", "q") {
+	if groups := b.Status.ShareGroupsOfTopic("/", "q"); len(groups) != 1 || groups[0].Address != kernel.QueueAddress("/", "q") {
 		t.Errorf("groups: %+v", groups)
 	}
 	if leader, members := b.Status.Placement(queues[0].Topic.Location); leader != b.Node.Identity.Node || !slices.Equal(members, []string{leader}) {

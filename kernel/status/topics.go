@@ -30,7 +30,7 @@ func (s *Service) Topics(want func(*kernel.Topic) bool) (list []Topic) {
 	state := s.cfg.View.State()
 	state.Topics(func(t *kernel.Topic) {
 		if want(t) {
-			list = append(list, Topic{Topic: t, Groups: state.GroupCount(t.ID)})
+			list = append(list, Topic{Topic: t, Groups: state.ShareGroupCount(t.ID)})
 		}
 	})
 	slices.SortFunc(list, func(x, y Topic) int {
@@ -46,7 +46,7 @@ func (s *Service) Topic(tenant string, kind kernel.TopicKind, name string) (Topi
 	if !ok {
 		return Topic{}, false
 	}
-	return Topic{Topic: t, Groups: state.GroupCount(t.ID)}, true
+	return Topic{Topic: t, Groups: state.ShareGroupCount(t.ID)}, true
 }
 
 // topicPart is the part of a topic that one location stores.

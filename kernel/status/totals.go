@@ -36,7 +36,7 @@ type Totals struct {
 // Totals asks all nodes for their current totals.
 func (s *Service) Totals(ctx context.Context) Totals {
 	t := s.collectTotals(ctx, &statuspb.TotalsRequest{Exact: true, Past: true})
-	s.cfg.View.State().Groups(func(g *catalog.ShareGroup) {
+	s.cfg.View.State().ShareGroups(func(g *catalog.ShareGroup) {
 		if !g.Address.IsPrivate() {
 			t.Queues++
 		}

@@ -237,7 +237,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 		next.Retention = policy.LongerRetention(next.Retention, t.Retention)
 	}
 	ch.add(catalog.PutTopic{Topic: next})
-	if g, ok := ch.state.Group(t.ID, q.Name); ok {
+	if g, ok := ch.state.ShareGroup(t.ID, q.Name); ok {
 		ch.claimGroup(*g, q.Type, nil)
 		return nil
 	}

@@ -51,7 +51,7 @@ func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAdd
 	if !ok || !g.topic.Auto && !g.isOwnQueue() || s.keptForKafka(ctx, g.topic) {
 		return Deletion{}
 	}
-	last := state.GroupCount(g.Topic) == 1
+	last := state.ShareGroupCount(g.Topic) == 1
 	return Deletion{Topic: last, Bindings: last || g.isOwnQueue()}
 }
 
@@ -69,7 +69,7 @@ func (ch *change) dropQueue(g shareGroup) {
 	}
 	next := *g.topic
 	next.Log = ch.s.keptForKafka(ch.ctx, g.topic)
-	if !next.Log && ch.state.GroupCount(next.ID) == 1 {
+	if !next.Log && ch.state.ShareGroupCount(next.ID) == 1 {
 		ch.add(catalog.DropTopic{ID: next.ID})
 		return
 	}
@@ -97,7 +97,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 	// The retention of a queue covers only settled records. Kafka readers do not hold records
 	// back, so they would lose their backlog with the queue's.
 	kafkaReads := log
-	ch.state.GroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
+	ch.state.ShareGroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
 	if kafkaReads && durable(t) && (r.Evictable || r.Delete) {
 		return policy.LongerRetention(r, kernel.RetainWeek)
 	}
@@ -112,7 +112,7 @@ func (ch *change) dropGroup(g shareGroup) {
 
 // unread reports whether t is an automatic topic without share groups.
 func unread(s *catalog.State, t *kernel.Topic) bool {
-	return t.Auto && t.Queue == nil && s.GroupCount(t.ID) == 0
+	return t.Auto && t.Queue == nil && s.ShareGroupCount(t.ID) == 0
 }
 
 // dropIfUnread deletes an automatic topic that has no share groups left, or makes it permanent if

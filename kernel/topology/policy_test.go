@@ -30,7 +30,7 @@ func placed(t testing.TB, b *broker.Broker, queue string) kernel.Limits {
 		t.Fatalf("no queue %s", queue)
 	}
 	store := brokertest.StoreOf(t, b, topic)
-	info, _ := store.GroupByName(topic.ID, addr.Group)
+	info, _ := store.ShareGroupByName(topic.ID, addr.Group)
 	l, _ := store.Limits(info.ID)
 	return l
 }

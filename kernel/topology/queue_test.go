@@ -680,8 +680,8 @@ func TestConcurrentSubscribersLeaveNothing(t *testing.T) {
 		return errors.Join(b.Topology.Subscribe(t.Context(), holder, groups)...)
 	})
 	state := b.View.State()
-	if topic, _ := state.Topic("/", kernel.Filter, "b/#"); state.GroupCount(topic.ID) != 21 || state.Holders(topic.ID, "g") != 20 {
-		t.Errorf("got %d groups and %d holders, want 21 and 20", state.GroupCount(topic.ID), state.Holders(topic.ID, "g"))
+	if topic, _ := state.Topic("/", kernel.Filter, "b/#"); state.ShareGroupCount(topic.ID) != 21 || state.Holders(topic.ID, "g") != 20 {
+		t.Errorf("got %d groups and %d holders, want 21 and 20", state.ShareGroupCount(topic.ID), state.Holders(topic.ID, "g"))
 	}
 	each(func(holder string, groups []topology.SubscriptionGroup) error {
 		return b.Topology.Unsubscribe(t.Context(), holder, groups, func() bool { return true })

@@ -100,7 +100,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 			ch.keep(g.topic.ID)
 		}
 		switch {
-		case !ok && ch.state.GroupCount(spec.Topic) >= maxKafkaShareGroups:
+		case !ok && ch.state.ShareGroupCount(spec.Topic) >= maxKafkaShareGroups:
 			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)", addr.Topic, maxKafkaShareGroups)
 		case !ok:
 			return ch.createGroup(g.topic, catalog.ShareGroup{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Creator: c.declarer()})
@@ -155,7 +155,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 		if !ok || t.Kind == kernel.Filter {
 			return
 		}
-		state.GroupsOf(t.ID, func(g *catalog.ShareGroup) {
+		state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 			if name != "" && g.Address.Group != name {
 				return
 			}

@@ -204,7 +204,7 @@ func TestSpreadTopicRefusals(t *testing.T) {
 	refused("Kafka share group", c.OpenShareGroup(topology.ShareGroupSpec{Group: "g", Topic: topic.ID, MaxDeliveries: 1}), kernel.CodeInvalid)
 	_, err = c.PutRoute(kernel.TopicRoute{Name: "r", Topic: "wide", Template: "out", User: "guest"}, false)
 	refused("route", err, kernel.CodeInvalid)
-	if n := b.View.State().GroupCount(topic.ID); n != 0 {
+	if n := b.View.State().ShareGroupCount(topic.ID); n != 0 {
 		t.Errorf("the topic has %d share groups, want 0", n)
 	}
 

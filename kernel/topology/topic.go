@@ -161,7 +161,7 @@ func (c *Client) DeleteTopic(_ context.Context, name string) error {
 // additional group does, because it would miss later publishes. With final set, an own group
 // other than the closed one gives errClosed, so that its backlog is checked too.
 func checkUnowned(s *catalog.State, t *kernel.Topic, closed *catalog.ShareGroup, final bool) (err error) {
-	s.GroupsOf(t.ID, func(g *catalog.ShareGroup) {
+	s.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 		switch {
 		case !g.Owner || err != nil:
 		case g.Route != nil:
@@ -185,7 +185,7 @@ func topicInUse(t *kernel.Topic, why string) error {
 // closeTopic flushes the dead letters of a topic's groups. If its own group is an owner, it
 // closes and returns that group, or fails while the group has consumers or unsettled records.
 func (c *Client) closeTopic(ctx context.Context, s *catalog.State, t *kernel.Topic) (own *catalog.ShareGroup, err error) {
-	s.GroupsOf(t.ID, func(g *catalog.ShareGroup) {
+	s.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 		if g.Owner {
 			own = g
 		} else if err == nil {

@@ -57,12 +57,12 @@ func TestTopics(t *testing.T) {
 	s = apply(t, s, DropTopic{kernel.TopicID{1}}, DropTopic{kernel.TopicID{1}})
 	n := 0
 	s.Topics(func(*kernel.Topic) { n++ })
-	s.Groups(func(*ShareGroup) { n += 10 })
+	s.ShareGroups(func(*ShareGroup) { n += 10 })
 	s.Bindings(func(*Binding) { n += 100 })
 	if n != 1 {
 		t.Errorf("after DropTopic: topics + 10*groups + 100*bindings = %d, want 1", n)
 	}
-	if _, ok := before.Group(kernel.TopicID{1}, "other"); !ok {
+	if _, ok := before.ShareGroup(kernel.TopicID{1}, "other"); !ok {
 		t.Error("DropTopic modified an earlier state")
 	}
 	if s.Revision() != 4 {
@@ -184,7 +184,7 @@ func TestCreationRevisions(t *testing.T) {
 	}
 	check := func(s *State, want uint64) {
 		t.Helper()
-		g, _ := s.Group(id, "q")
+		g, _ := s.ShareGroup(id, "q")
 		if got := [...]uint64{s.TenantCreated("/"), s.UserCreated("u"), s.TopicCreated(id), g.Created}; got != [...]uint64{want, want, want, want} {
 			t.Errorf("creation revisions of tenant, user, topic and group = %v, want %d", got, want)
 		}
@@ -329,7 +329,7 @@ func TestReplay(t *testing.T) {
 		}
 		direct.Topics(func(topic *kernel.Topic) {
 			derived := func(s *State) [4]int {
-				return [...]int{int(s.TopicCreated(topic.ID)), s.GroupCount(topic.ID), s.Holders(topic.ID, "a"), s.PartitionCount(2)}
+				return [...]int{int(s.TopicCreated(topic.ID)), s.ShareGroupCount(topic.ID), s.Holders(topic.ID, "a"), s.PartitionCount(2)}
 			}
 			if got, want := derived(restored), derived(direct); got != want {
 				t.Fatalf("restored creation revision and counts of topic %s = %v, want %v", topic.Name, got, want)

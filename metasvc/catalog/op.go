@@ -200,7 +200,7 @@ func (s *State) dropTopic(id kernel.TopicID, res *Result) {
 	if t.Kind == kernel.Plain {
 		s.BindingsTo(t.Tenant, t.Name, false, func(b *Binding) { s.dropBinding(b, res) })
 	}
-	s.GroupsOf(id, func(g *ShareGroup) { _ = DropShareGroup{id, g.Address.Group}.apply(s, res) })
+	s.ShareGroupsOf(id, func(g *ShareGroup) { _ = DropShareGroup{id, g.Address.Group}.apply(s, res) })
 	s.unindex(t)
 	_ = remove(&s.topics, string(id[:]), DropTopic{id}, res)
 }
@@ -211,7 +211,7 @@ func (op PutShareGroup) apply(s *State, res *Result) error {
 		return kernel.Errorf(kernel.CodeNotFound, "topic", g.Address.Topic, "not found")
 	}
 	g.Created = s.revision
-	if old, ok := s.Group(g.Topic, g.Address.Group); ok {
+	if old, ok := s.ShareGroup(g.Topic, g.Address.Group); ok {
 		g.Created = old.Created
 	}
 	s.putGroup(&g)

@@ -50,7 +50,7 @@ func (s *State) Write(w io.Writer) error {
 	s.Policies(func(p *kernel.Policy) { put(PutPolicy{*p}) })
 	s.Exchanges(func(x *kernel.Exchange) { putCreated(PutExchange{*x}, x.Created) })
 	s.topics.Each(func(e *topicEntry) { putCreated(PutTopic{*e.Topic}, e.created) })
-	s.Groups(func(g *ShareGroup) { putCreated(PutShareGroup{*g}, g.Created) })
+	s.ShareGroups(func(g *ShareGroup) { putCreated(PutShareGroup{*g}, g.Created) })
 	s.holders.Each(func(h *PutHolder) { put(*h) })
 	s.Bindings(func(b *Binding) { put(PutBinding{*b}) })
 	s.Values("", func(key string, value []byte) { put(PutValue{key, value}) })

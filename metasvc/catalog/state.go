@@ -126,13 +126,13 @@ func (s *State) TopicsAt(l kernel.Location, fn func(*kernel.Topic)) {
 // TopicsOf calls fn for the topics of a tenant, by kind and name.
 func (s *State) TopicsOf(tenant string, fn func(*kernel.Topic)) { each(s.names, join(tenant, ""), fn) }
 
-// GroupsOf calls fn for the share groups of a topic, by name.
-func (s *State) GroupsOf(topic kernel.TopicID, fn func(*ShareGroup)) {
+// ShareGroupsOf calls fn for the share groups of a topic, by name.
+func (s *State) ShareGroupsOf(topic kernel.TopicID, fn func(*ShareGroup)) {
 	each(s.groups, string(topic[:]), fn)
 }
 
-// AnyGroup reports whether match accepts a share group of a topic. It stops at the first.
-func (s *State) AnyGroup(topic kernel.TopicID, match func(*ShareGroup) bool) (found bool) {
+// AnyShareGroup reports whether match accepts a share group of a topic. It stops at the first.
+func (s *State) AnyShareGroup(topic kernel.TopicID, match func(*ShareGroup) bool) (found bool) {
 	s.groups.Walk(string(topic[:]), func(_ string, g *ShareGroup) bool {
 		found = match(g)
 		return !found
@@ -140,8 +140,8 @@ func (s *State) AnyGroup(topic kernel.TopicID, match func(*ShareGroup) bool) (fo
 	return found
 }
 
-// GroupCount returns the number of share groups of a topic.
-func (s *State) GroupCount(topic kernel.TopicID) int {
+// ShareGroupCount returns the number of share groups of a topic.
+func (s *State) ShareGroupCount(topic kernel.TopicID) int {
 	if e, ok := s.topics.Get(string(topic[:])); ok {
 		return e.groups
 	}
@@ -190,8 +190,8 @@ func (s *State) Values(prefix string, fn func(key string, value []byte)) {
 	s.values.Walk(prefix, func(k string, v []byte) bool { fn(k, v); return true })
 }
 
-// Group returns a share group of a topic.
-func (s *State) Group(topic kernel.TopicID, group string) (*ShareGroup, bool) {
+// ShareGroup returns a share group of a topic.
+func (s *State) ShareGroup(topic kernel.TopicID, group string) (*ShareGroup, bool) {
 	return s.groups.Get(groupKey(topic, group))
 }
 
@@ -201,8 +201,8 @@ func (s *State) Exchanges(fn func(*kernel.Exchange)) { s.exchanges.Each(fn) }
 // Topics calls fn for every topic, by UUID.
 func (s *State) Topics(fn func(*kernel.Topic)) { s.topics.Each(func(e *topicEntry) { fn(e.Topic) }) }
 
-// Groups calls fn for every share group, by topic UUID and name.
-func (s *State) Groups(fn func(*ShareGroup)) { s.groups.Each(fn) }
+// ShareGroups calls fn for every share group, by topic UUID and name.
+func (s *State) ShareGroups(fn func(*ShareGroup)) { s.groups.Each(fn) }
 
 // Bindings calls fn for every binding, by tenant and target.
 func (s *State) Bindings(fn func(*Binding)) { s.bindings.Each(fn) }

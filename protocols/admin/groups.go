@@ -95,7 +95,7 @@ func listGroups(c *call) error {
 
 // visibleGroups returns the share groups of vhost that the user may see.
 func (c *call) visibleGroups(vhost string) []status.ShareGroup {
-	return c.hideSessions(vhost, c.s.status.Groups(func(a kernel.ShareGroupAddress) bool { return a.Tenant == vhost }))
+	return c.hideSessions(vhost, c.s.status.ShareGroups(func(a kernel.ShareGroupAddress) bool { return a.Tenant == vhost }))
 }
 
 // hideSessions removes the groups of the MQTT sessions that the user may not see.

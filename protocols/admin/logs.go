@@ -89,7 +89,7 @@ func getLog(c *call) error {
 	}
 	t = c.measureTopics([]status.Topic{t})[0]
 	info := logInfo{topicInfo: c.describeTopic(&t), Bounds: c.describePartitions(&t), Groups: []logGroupInfo{}}
-	groups := slices.DeleteFunc(c.s.status.GroupsOfTopic(addr.Tenant, addr.Topic), func(g status.ShareGroup) bool {
+	groups := slices.DeleteFunc(c.s.status.ShareGroupsOfTopic(addr.Tenant, addr.Topic), func(g status.ShareGroup) bool {
 		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
 	})
 	info.Omitted = max(len(groups)-maxLogGroups, 0)

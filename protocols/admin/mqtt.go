@@ -87,7 +87,7 @@ func (c *call) loadSessions(vhost string, rows map[string]*sessionRow) error {
 			if sub.Group == nil {
 				continue
 			}
-			if g, ok := c.s.status.Group(*sub.Group); ok {
+			if g, ok := c.s.status.ShareGroup(*sub.Group); ok {
 				groups = append(groups, g)
 			}
 		}

@@ -99,7 +99,7 @@ func listQueues(c *call) error {
 
 // measure sets the Stats of groups and returns them. detail may be nil.
 func (c *call) measure(groups []status.ShareGroup, detail *statuspb.Detail) []status.ShareGroup {
-	c.s.status.MeasureGroups(c.r.Context(), groups, detail)
+	c.s.status.MeasureShareGroups(c.r.Context(), groups, detail)
 	return groups
 }
 

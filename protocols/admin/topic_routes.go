@@ -91,7 +91,7 @@ func listTopicRoutes(c *call) error {
 
 // topicRoutes returns the share groups of the routes in vhosts, by virtual host and name.
 func (s *Server) topicRoutes(vhosts ...string) []status.ShareGroup {
-	list := s.status.Groups(func(a kernel.ShareGroupAddress) bool {
+	list := s.status.ShareGroups(func(a kernel.ShareGroupAddress) bool {
 		_, isRoute := a.Route()
 		return isRoute && slices.Contains(vhosts, a.Tenant)
 	})

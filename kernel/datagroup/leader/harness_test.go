@@ -307,7 +307,7 @@ func (q queue) ref() *datagrouppb.ShareGroup {
 }
 
 func (q queue) exists() bool {
-	_, ok := q.f.state().Group(q.topic.ID, q.name)
+	_, ok := q.f.state().ShareGroup(q.topic.ID, q.name)
 	return ok
 }
 

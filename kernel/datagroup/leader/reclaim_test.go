@@ -98,7 +98,7 @@ func TestClaimsSurviveALeaderThatStopsDuringThePeriod(t *testing.T) {
 	f.beginClaims()
 	f.sync()
 	f.host.Close()
-	info, _ := f.store.GroupByName(q.topic.ID, q.name)
+	info, _ := f.store.ShareGroupByName(q.topic.ID, q.name)
 	if ready, _, _ := f.store.Count(info.ID); ready != 2 {
 		t.Fatalf("the store has %d unclaimed records after its leader has stopped, want 2", ready)
 	}

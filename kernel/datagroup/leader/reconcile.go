@@ -303,7 +303,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		if exists {
 			c.needs = stored.Revision
 			c.batch.DropTopic(id, revision)
-			for _, info := range l.store.GroupsOf(id) {
+			for _, info := range l.store.ShareGroupsOf(id) {
 				c.dropped = append(c.dropped, info.ID)
 			}
 		}
@@ -320,15 +320,15 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 	if !c.all {
 		slices.Sort(c.groups)
 		for _, name := range slices.Compact(c.groups) {
-			spec, _ := state.Group(id, name)
+			spec, _ := state.ShareGroup(id, name)
 			l.compareGroup(revision, topic, name, spec, c)
 		}
 		return
 	}
 	// Creations precede drops, so that a new owner keeps the records that an old one held back.
-	state.GroupsOf(id, func(spec *catalog.ShareGroup) { l.compareGroup(revision, topic, spec.Address.Group, spec, c) })
-	for _, info := range l.store.GroupsOf(id) {
-		if _, ok := state.Group(id, info.Spec.Address.Group); !ok {
+	state.ShareGroupsOf(id, func(spec *catalog.ShareGroup) { l.compareGroup(revision, topic, spec.Address.Group, spec, c) })
+	for _, info := range l.store.ShareGroupsOf(id) {
+		if _, ok := state.ShareGroup(id, info.Spec.Address.Group); !ok {
 			l.compareGroup(revision, topic, info.Spec.Address.Group, nil, c)
 		}
 	}
@@ -345,10 +345,10 @@ func missingPartitions(indexes []int32, stored store.TopicInfo) []int32 {
 
 // compareGroup is compareTopic for a share group. spec is nil if the catalog does not have it.
 func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string, spec *catalog.ShareGroup, c *comparison) {
-	info, exists := l.store.GroupByName(topic.ID, name)
+	info, exists := l.store.ShareGroupByName(topic.ID, name)
 	if exists && (spec == nil || spec.Created != info.Revision) {
 		c.needs = max(c.needs, info.Revision)
-		c.batch.DropGroup(info.ID, revision)
+		c.batch.DropShareGroup(info.ID, revision)
 		c.dropped, exists = append(c.dropped, info.ID), false
 	}
 	if spec == nil {
@@ -357,7 +357,7 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 	limits := l.host.cfg.View.Limits(topic, spec)
 	switch {
 	case !exists:
-		c.batch.CreateGroup(store.ShareGroupSpec{
+		c.batch.CreateShareGroup(store.ShareGroupSpec{
 			Address: spec.Address, Topic: topic.ID, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start, Limits: limits,
 		}, spec.Created)
 	case info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits):

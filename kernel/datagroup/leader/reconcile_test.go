@@ -108,8 +108,8 @@ func TestFailoverToAnyView(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 					_, _ = f.ops.Sync(ctx, &datagrouppb.SyncRequest{}) // it times out if the view is too old
 					cancel()
-					if info, _ := f.store.GroupByName(q.topic.ID, "other"); step.other > 0 {
-						if spec, _ := f.state().Group(q.topic.ID, "other"); info.Spec.Owner != spec.Owner {
+					if info, _ := f.store.ShareGroupByName(q.topic.ID, "other"); step.other > 0 {
+						if spec, _ := f.state().ShareGroup(q.topic.ID, "other"); info.Spec.Owner != spec.Owner {
 							t.Fatalf("a view at revision %d set owner to %v", revision, info.Spec.Owner)
 						}
 					}
@@ -121,7 +121,7 @@ func TestFailoverToAnyView(t *testing.T) {
 						other.wantReady(step.other)
 						groups++
 					}
-					if topics, got := len(f.store.Topics()), len(f.store.Groups()); topics != 1 || got != groups {
+					if topics, got := len(f.store.Topics()), len(f.store.ShareGroups()); topics != 1 || got != groups {
 						t.Fatalf("the store has %d topics and %d share groups, want 1 and %d", topics, got, groups)
 					}
 				}
@@ -152,7 +152,7 @@ func TestCatalogLosesCommands(t *testing.T) {
 	f.sync()
 	q.wantReady(1)
 	other.wantReady(0)
-	own, _ := f.store.GroupByName(q.topic.ID, "q")
+	own, _ := f.store.ShareGroupByName(q.topic.ID, "q")
 	if topics := f.store.Topics(); len(topics) != 1 || topics[0].Partitions[0].Retention != kernel.RetainUsed || !own.Spec.Owner {
 		t.Errorf("the store has %+v and %+v, want only q as it was declared", topics, own)
 	}
@@ -197,7 +197,7 @@ func TestManyShareGroups(t *testing.T) {
 	}
 	f.apply(ops...)
 	f.sync()
-	if groups, entries := len(f.store.Groups()), f.store.Metrics().Entries.Load(); groups != n+2 || entries > 100 {
+	if groups, entries := len(f.store.ShareGroups()), f.store.Metrics().Entries.Load(); groups != n+2 || entries > 100 {
 		t.Fatalf("%d share groups took %d entries, want %d in at most 100", groups, entries, n+2)
 	}
 

@@ -69,7 +69,7 @@ func (s service) Count(ctx context.Context, req *datagrouppb.CountRequest) (*dat
 func (s service) CountConsumers(ctx context.Context, req *datagrouppb.CountConsumersRequest) (*datagrouppb.CountConsumersResponse, error) {
 	res := &datagrouppb.CountConsumersResponse{Consumers: make([]int32, len(req.Groups))}
 	for i, ref := range req.Groups {
-		if info, ok := s.l.store.GroupByName(kernelpb.TopicID(ref.Topic), string(ref.Group)); ok {
+		if info, ok := s.l.store.ShareGroupByName(kernelpb.TopicID(ref.Topic), string(ref.Group)); ok {
 			_, _, consumers, _, _ := s.l.store.Stats(info.ID)
 			res.Consumers[i] = int32(consumers)
 		}
@@ -84,7 +84,7 @@ func (s service) Close(ctx context.Context, req *datagrouppb.CloseRequest) (*dat
 		if err := l.Sync(ctx, topic, req.Group.GetRevision()); err != nil {
 			return nil, err
 		}
-		for _, info := range l.store.GroupsOf(topic) {
+		for _, info := range l.store.ShareGroupsOf(topic) {
 			l.flushDeadLetters(info.ID, info.Spec.Address)
 		}
 		return &datagrouppb.CloseResponse{Counts: &datagrouppb.Counts{}}, l.store.Ready()

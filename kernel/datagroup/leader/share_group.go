@@ -47,7 +47,7 @@ func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, re
 	if err := l.Sync(ctx, topic, revision); err != nil {
 		return store.ShareGroupInfo{}, err
 	}
-	info, ok := l.store.GroupByName(topic, name)
+	info, ok := l.store.ShareGroupByName(topic, name)
 	if !ok {
 		return info, kernel.Errorf(kernel.CodeNotFound, "group", name, "the share group does not exist")
 	}
@@ -94,7 +94,7 @@ func (l *Leader) awaitLease(ctx context.Context) error {
 
 // track returns the state of a share group, or nil if the store does not have it. l.mu is held.
 func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
-	info, ok := l.store.GroupByName(topic, name)
+	info, ok := l.store.ShareGroupByName(topic, name)
 	if !ok {
 		return nil
 	}
@@ -115,7 +115,7 @@ func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
 
 // stored reports whether the store still has a share group.
 func (l *Leader) stored(g *shareGroup) bool {
-	info, ok := l.store.GroupByName(g.topic, g.addr.Group)
+	info, ok := l.store.ShareGroupByName(g.topic, g.addr.Group)
 	return ok && info.ID == g.id
 }
 
@@ -151,7 +151,7 @@ func (l *Leader) lockOpen(ctx context.Context, g *shareGroup) error {
 // spec returns a share group and its topic in the view, or nil for both if it was deleted.
 func (l *Leader) spec(g *shareGroup) (*kernel.Topic, *catalog.ShareGroup) {
 	state := l.host.cfg.View.State()
-	if spec, ok := state.Group(g.topic, g.addr.Group); ok && spec.Created == g.created {
+	if spec, ok := state.ShareGroup(g.topic, g.addr.Group); ok && spec.Created == g.created {
 		topic, _ := state.TopicByID(g.topic)
 		return topic, spec
 	}

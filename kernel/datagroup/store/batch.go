@@ -53,9 +53,9 @@ func (b *Batch) DropTopic(topic kernel.TopicID, revision uint64) {
 	b.add(fsm.DropTopicCommand(topic, revision))
 }
 
-// CreateGroup creates a share group, unless its topic has one of that name. It may read the
+// CreateShareGroup creates a share group, unless its topic has one of that name. It may read the
 // log to resolve the start position.
-func (b *Batch) CreateGroup(spec ShareGroupSpec, revision uint64) {
+func (b *Batch) CreateShareGroup(spec ShareGroupSpec, revision uint64) {
 	body, err := b.g.createCommand(spec, revision)
 	if err != nil {
 		b.err = err
@@ -81,9 +81,9 @@ func (b *Batch) Configure(info ShareGroupInfo, owner bool, l kernel.Limits, revi
 	b.limited = append(b.limited, info.Spec.Topic)
 }
 
-// DropGroup removes a share group. Its consumers get Ended.
-func (b *Batch) DropGroup(id ShareGroupID, revision uint64) {
-	b.add(fsm.DropGroupCommand(id, revision))
+// DropShareGroup removes a share group. Its consumers get Ended.
+func (b *Batch) DropShareGroup(id ShareGroupID, revision uint64) {
+	b.add(fsm.DropShareGroupCommand(id, revision))
 }
 
 // Commit proposes the changes. It returns when they are applied and new limits are enforced,
@@ -134,7 +134,7 @@ func (rep *Replica) createCommand(spec ShareGroupSpec, revision uint64) ([]byte,
 		spec.Start.Kind = 0
 	}
 	if spec.Start.Kind == 0 {
-		return fsm.CreateGroupCommand(spec, revision), nil
+		return fsm.CreateShareGroupCommand(spec, revision), nil
 	}
 	offsets, err := rep.positions(t, spec.Start)
 	if err != nil {

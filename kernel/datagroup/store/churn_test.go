@@ -123,7 +123,7 @@ func (c *churn) draw() []byte {
 	c.groups++
 	name, owner := fmt.Sprint("g", c.groups), h.rng.Intn(2) == 0
 	c.then[n].groups[name] = owner
-	return fsm.CreateGroupCommand(ShareGroupSpec{
+	return fsm.CreateShareGroupCommand(ShareGroupSpec{
 		Topic: churnID(n), Address: kernel.ShareGroupAddress{Tenant: "/", Group: name}, Owner: owner, FromStart: true,
 	}, c.revision)
 }
@@ -148,7 +148,7 @@ func (c *churn) changeGroup(n int) []byte {
 		case !ok:
 		case c.h.rng.Intn(2) == 0:
 			delete(groups, name)
-			return fsm.DropGroupCommand(ShareGroupID(id), c.revision)
+			return fsm.DropShareGroupCommand(ShareGroupID(id), c.revision)
 		default:
 			groups[name] = !groups[name]
 			return fsm.SetOwnerCommand(ShareGroupID(id), groups[name])
@@ -185,7 +185,7 @@ func (c *churn) resolve() {
 func (c *churn) check() {
 	got := churnState{}
 	for _, t := range c.h.g.Topics() {
-		id, groups := t.ID, c.h.g.GroupsOf(t.ID)
+		id, groups := t.ID, c.h.g.ShareGroupsOf(t.ID)
 		for _, p := range t.Partitions {
 			c.identify("partition", fmt.Sprintf("partition %v/%d", id, p.Index), uint64(p.ID))
 		}

@@ -82,7 +82,7 @@ func TestRestore(t *testing.T) {
 		records += 100
 		waitForFlushes(t, g)
 	}
-	want := g.Groups()
+	want := g.ShareGroups()
 	n.close(g)
 	store, err := checkpoint.Open(n.fs, "data/p1/checkpoints")
 	must(t, err)
@@ -110,7 +110,7 @@ func TestRestore(t *testing.T) {
 	m.Leave()
 	_, err = old.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
-	if got := f.Groups(); fmt.Sprint(got) != fmt.Sprint(want) {
+	if got := f.ShareGroups(); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Fatalf("groups %+v, want %+v", got, want)
 	}
 	p, err := f.Partition(parts[0])

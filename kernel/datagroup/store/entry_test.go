@@ -88,10 +88,10 @@ func FuzzApply(f *testing.F) {
 	b.Append(numbered(1))
 	f.Add(entry.AppendBatchSection(h, []PartitionID{1, 2}, b.Bytes()))
 	f.Add(entry.AppendCommandSection(h, fsm.CreatePartitionsCommand(topicN(2), []PartitionSpec{{Index: 3}}, 1)))
-	f.Add(entry.AppendCommandSection(h, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1)}, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1)}, 1)))
 	f.Add(entry.AppendCommandSection(h, fsm.SetRetentionCommand(topicN(1), PartitionSpec{}.Retention, 1)))
 	f.Add(entry.AppendCommandSection(h, fsm.DropTopicCommand(topicN(1), 1)))
-	f.Add(entry.AppendCommandSection(h, fsm.DropGroupCommand(1, 1)))
+	f.Add(entry.AppendCommandSection(h, fsm.DropShareGroupCommand(1, 1)))
 	f.Add(entry.AppendCommandSection(h, fsm.SetOwnerCommand(1, true)))
 	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), fsm.FlushCommand()))
 	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
@@ -101,7 +101,7 @@ func FuzzApply(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := newStepped(t)
 		s.topic(t, 2)
-		s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1))
+		s.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1))
 		s.log.entries = append(s.log.entries, fakeEntry{data: data})
 		s.commit(len(s.log.entries)-1, 1)
 	})
@@ -110,7 +110,7 @@ func FuzzApply(f *testing.F) {
 func FuzzState(f *testing.F) {
 	s := newStepped(f)
 	s.topic(f, 2)
-	s.command(f, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1))
+	s.command(f, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1))
 	state := codec.AppendBytes([]byte{snapshot.Version}, s.fsm.Snapshot().AppendTo(nil))
 	manifest := log.Manifest{Partitions: []log.PartitionMeta{{ID: 1}, {ID: 2}}}
 	state = codec.AppendBytes(state, manifest.Append(nil))

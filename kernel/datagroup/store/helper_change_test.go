@@ -34,18 +34,18 @@ func (rep *Replica) SetRetention(ctx context.Context, topic kernel.TopicID, r ke
 }
 
 func (rep *Replica) CreateGroup(ctx context.Context, spec ShareGroupSpec, revision uint64) (ShareGroupID, error) {
-	err := rep.change(ctx, func(b *Batch) { b.CreateGroup(spec, revision) })
-	info, _ := rep.GroupByName(spec.Topic, spec.Address.Group)
+	err := rep.change(ctx, func(b *Batch) { b.CreateShareGroup(spec, revision) })
+	info, _ := rep.ShareGroupByName(spec.Topic, spec.Address.Group)
 	return info.ID, err
 }
 
 func (rep *Replica) DropGroup(ctx context.Context, id ShareGroupID, revision uint64) error {
-	return rep.change(ctx, func(b *Batch) { b.DropGroup(id, revision) })
+	return rep.change(ctx, func(b *Batch) { b.DropShareGroup(id, revision) })
 }
 
 // infoOf describes a share group. For a missing one it has only the ID.
 func (rep *Replica) infoOf(id ShareGroupID) ShareGroupInfo {
-	if info, ok := rep.fsm.GroupInfo(id); ok {
+	if info, ok := rep.fsm.ShareGroupInfo(id); ok {
 		return info
 	}
 	return ShareGroupInfo{ID: id}

@@ -69,7 +69,7 @@ func (p *qos2Sim) prepare() bool {
 		return false
 	}
 	p.part = PartitionID(res.IDs[0])
-	res, ok = p.h.do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	res, ok = p.h.do(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if ok {
 		p.group = ShareGroupID(res.IDs[0])
 	}

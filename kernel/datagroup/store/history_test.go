@@ -349,7 +349,7 @@ func (h *history) prepare() bool {
 				h.limited = h.model.parts[len(h.model.parts)-1]
 				spec.Limits = simLimits()
 			}
-			command := fsm.CreateGroupCommand(spec, 1)
+			command := fsm.CreateShareGroupCommand(spec, 1)
 			res, ok := h.do(command)
 			if !ok {
 				return false

@@ -12,7 +12,7 @@ import (
 // Limits returns the limits of a group, false if it does not exist or none were
 // ever given.
 func (rep *Replica) Limits(id ShareGroupID) (kernel.Limits, bool) {
-	if info, ok := rep.fsm.GroupInfo(id); ok && info.Spec.Limits != nil {
+	if info, ok := rep.fsm.ShareGroupInfo(id); ok && info.Spec.Limits != nil {
 		return *info.Spec.Limits, true
 	}
 	return kernel.NoLimits(), false

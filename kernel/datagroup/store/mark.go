@@ -26,7 +26,7 @@ func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark)
 	for range markTries {
 		sh := rep.shareGroup(id)
 		if sh == nil {
-			return fsm.GroupNotFound(id)
+			return fsm.ShareGroupNotFound(id)
 		}
 		var done <-chan fsm.CommandResult
 		err := error(errStopped)

@@ -448,7 +448,7 @@ func (m *model) dropTopic() {
 		return
 	}
 	part := PartitionID(res.IDs[0])
-	res, ok = h.do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
+	res, ok = h.do(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, 1))
 	if !ok {
 		return
 	}

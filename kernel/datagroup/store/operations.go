@@ -115,7 +115,7 @@ func (rep *Replica) partitions(id kernel.TopicID) []*fsm.Partition {
 func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[PartitionID]int64) (int64, error) {
 	sh := rep.shareGroup(id)
 	if sh == nil {
-		return 0, fsm.GroupNotFound(id)
+		return 0, fsm.ShareGroupNotFound(id)
 	}
 	var n int64
 	var settling bool // possibly from an earlier purge that was not awaited
@@ -140,7 +140,7 @@ func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[P
 
 func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64, err error) {
 	if sh.gone {
-		return 0, fsm.GroupNotFound(sh.ID)
+		return 0, fsm.ShareGroupNotFound(sh.ID)
 	}
 	if s.term == 0 {
 		return 0, errNotLeading
@@ -178,10 +178,10 @@ type Progress struct {
 func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
 	sh := rep.shareGroup(id)
 	if sh == nil {
-		return nil, fsm.GroupNotFound(id)
+		return nil, fsm.ShareGroupNotFound(id)
 	}
 	var list []Progress
-	err := error(fsm.GroupNotFound(id))
+	err := error(fsm.ShareGroupNotFound(id))
 	sh.topic.shard.call(func() {
 		if sh.gone {
 			return

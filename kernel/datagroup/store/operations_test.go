@@ -35,7 +35,7 @@ func TestMarkIfEmpty(t *testing.T) {
 		m.Settle(kernel.Accept, s.list[0].partition, 0, 0)
 		must(t, g.MarkIfEmpty(soon(t), id, 1))
 		must(t, g.Mark(soon(t), id, 4))
-		if got := g.Groups()[0].Marks; got != 5 {
+		if got := g.ShareGroups()[0].Marks; got != 5 {
 			t.Errorf("marks = %d, want 5", got)
 		}
 		must(t, g.DropGroup(soon(t), id, 9))

@@ -242,7 +242,7 @@ func TestGroupCommit(t *testing.T) {
 func TestSettlementsAreBatched(t *testing.T) {
 	s := newStepped(t)
 	set := s.Targets(s.topic(t, 1)...)
-	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(set, numbered(0), nil, 0))
 	must(t, s.Append(set, numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)

@@ -88,7 +88,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	for i := range uint64(2) {
 		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
 		s.commit(len(s.log.entries)-1, 1)

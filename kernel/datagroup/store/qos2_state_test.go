@@ -218,7 +218,7 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 func TestBindQoS2AfterDrop(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newQoS2Receiver()
@@ -242,7 +242,7 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 func TestAcceptQoS2IsAtomic(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
-	id := ShareGroupID(s.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	id := ShareGroupID(s.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newQoS2Receiver()

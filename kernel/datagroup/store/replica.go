@@ -270,8 +270,8 @@ func (rep *Replica) Wait(stop <-chan struct{}) error { return rep.prop.wait(stop
 // Topics lists the topics in the data group.
 func (rep *Replica) Topics() []TopicInfo { return rep.fsm.TopicInfos() }
 
-// Groups lists the share groups in the data group.
-func (rep *Replica) Groups() []ShareGroupInfo { return rep.fsm.GroupInfos() }
+// ShareGroups lists the share groups in the data group.
+func (rep *Replica) ShareGroups() []ShareGroupInfo { return rep.fsm.ShareGroupInfos() }
 
 // Published returns how many records were appended to a topic since the
 // process started (replayed ones included).
@@ -331,7 +331,7 @@ func (rep *Replica) Join(id ShareGroupID, opt kernel.ConsumerOptions, to kernel.
 func (rep *Replica) JoinFrom(conn kernel.ConnectionID, id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	sh := rep.shareGroup(id)
 	if sh == nil {
-		return nil, fsm.GroupNotFound(id)
+		return nil, fsm.ShareGroupNotFound(id)
 	}
 	if to == nil && !opt.Pull && !opt.Fetches {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.Address().Group, "a push consumer needs a receiver")

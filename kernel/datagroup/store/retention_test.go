@@ -86,7 +86,7 @@ func TestTrimRetriedAfterFailover(t *testing.T) {
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.RetainUsed, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true}, 1))
 	trims := func() int {
 		g.tick()
 		g.step()
@@ -119,7 +119,7 @@ func (s *stepped) installEmpty(t *testing.T) {
 func TestHandlesAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
-	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
@@ -138,7 +138,7 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
-	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.onUnlead()
@@ -333,7 +333,7 @@ func newChanging(t *testing.T, owner bool) *changing {
 	g.command(t, fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
 	must(t, g.Append(g.Targets(id), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
-	g.command(t, fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
+	g.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
 	g.part, g.applied = g.partition(id), len(g.log.entries)
 	g.now = g.now.Add(time.Minute)
 	return g
@@ -412,8 +412,8 @@ func TestTrimAfterChange(t *testing.T) {
 			}
 			g.change(fsm.DropTopicCommand(topicN(2), 1)) // unrelated command
 			g.change(fsm.SetRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
-			for _, info := range g.Groups() {
-				g.change(fsm.DropGroupCommand(info.ID, 1))
+			for _, info := range g.ShareGroups() {
+				g.change(fsm.DropShareGroupCommand(info.ID, 1))
 			}
 			g.all()
 			if start := g.part.Log.Start(); start != 1 {
@@ -435,7 +435,7 @@ func TestChangeAfterTrim(t *testing.T) {
 			if start := g.part.Log.Start(); start != 1 {
 				t.Fatalf("the partition starts at %d, want 1", start)
 			}
-			for _, info := range g.Groups() {
+			for _, info := range g.ShareGroups() {
 				if w := g.shareGroup(info.ID).windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
 					t.Errorf("group %d: ack floor = %d, want 1 and nothing unsettled", info.ID, w.AckFloor())
 				}

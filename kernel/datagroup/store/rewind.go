@@ -16,7 +16,7 @@ import (
 func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) error {
 	sh := rep.shareGroup(id)
 	if sh == nil {
-		return fsm.GroupNotFound(id)
+		return fsm.ShareGroupNotFound(id)
 	}
 	offsets, err := rep.positions(sh.topic, to)
 	if err != nil {
@@ -30,7 +30,7 @@ func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Posit
 func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) error {
 	sh := rep.shareGroup(id)
 	if sh == nil {
-		return fsm.GroupNotFound(id)
+		return fsm.ShareGroupNotFound(id)
 	}
 	return rep.seek(ctx, sh, offsets)
 }
@@ -77,7 +77,7 @@ func (rep *Replica) positions(t *topic, to kernel.Position) (map[int32]int64, er
 // seek count.
 func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved <-chan fsm.CommandResult, err error) {
 	if sh.gone {
-		return nil, nil, fsm.GroupNotFound(sh.ID)
+		return nil, nil, fsm.ShareGroupNotFound(sh.ID)
 	}
 	if s.term == 0 {
 		return nil, nil, errNotLeading

@@ -635,7 +635,7 @@ func (s *shard) stepDown(reason error) {
 // join adds a consumer.
 func (s *shard) join(sh *shareGroup, conn kernel.ConnectionID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	if sh.gone {
-		return nil, fsm.GroupNotFound(sh.ID)
+		return nil, fsm.ShareGroupNotFound(sh.ID)
 	}
 	if s.term == 0 {
 		return nil, errNotLeading

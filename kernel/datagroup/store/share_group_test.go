@@ -419,7 +419,7 @@ func TestListings(t *testing.T) {
 		}
 		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainDay, 5))
 		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainWeek, 4)) // stale revision
-		topics, groups := g.Topics(), g.Groups()
+		topics, groups := g.Topics(), g.ShareGroups()
 		if len(topics) != 3 || len(groups) != 3 {
 			t.Fatalf("got %d topics and %d groups, want 3 and 3", len(topics), len(groups))
 		}
@@ -428,7 +428,7 @@ func TestListings(t *testing.T) {
 			t.Fatalf("topic = %+v, want topic 2 at revision 5 with 3 partitions and RetainDay", tp)
 		}
 		must(t, g.SetOwner(soon(t), groups[1].ID, false))
-		if gr := g.Groups()[1]; gr.Spec.Owner || gr.Spec.Address != kernel.QueueAddress("/", "q1") {
+		if gr := g.ShareGroups()[1]; gr.Spec.Owner || gr.Spec.Address != kernel.QueueAddress("/", "q1") {
 			t.Fatalf("group = %+v, want q1, not an owner", gr)
 		}
 		code(t, g.SetOwner(soon(t), 99, true), kernel.CodeNotFound)
@@ -436,7 +436,7 @@ func TestListings(t *testing.T) {
 		must(t, g.DropGroup(soon(t), groups[1].ID, 2))
 		must(t, g.DropTopic(soon(t), topicN(0), 2))
 		must(t, g.DropTopic(soon(t), topicN(0), 2))
-		if topics, groups := g.Topics(), g.Groups(); len(topics) != 2 || len(groups) != 1 {
+		if topics, groups := g.Topics(), g.ShareGroups(); len(topics) != 2 || len(groups) != 1 {
 			t.Fatalf("got %d topics and %d groups, want 2 and 1", len(topics), len(groups))
 		}
 		code(t, g.SetRetention(soon(t), topicN(0), kernel.RetainDay, 9), kernel.CodeNotFound)

@@ -16,7 +16,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		id := kernel.TopicID{byte(i * 77), byte(i >> 8), byte(i >> 16), byte(i), 15: byte(i)}
 		a := kernel.SessionAddress("/", fmt.Sprintf("session-%d", i/10), kernel.Plain, fmt.Sprintf("home/%d/device/%d", i/10, i%10))
 		s.command(b, fsm.CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
-		s.command(b, fsm.CreateGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
+		s.command(b, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
 	}
 	b.ReportAllocs()
 	b.ResetTimer()

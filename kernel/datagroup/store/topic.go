@@ -56,10 +56,12 @@ func (rep *Replica) Topic(id kernel.TopicID) (_ TopicInfo, ok bool) { return rep
 // TopicIDs lists the topics in no particular order.
 func (rep *Replica) TopicIDs() []kernel.TopicID { return rep.fsm.TopicIDs() }
 
-// GroupByName describes the share group of a topic with the given kernel.ShareGroupAddress.Group.
-func (rep *Replica) GroupByName(topic kernel.TopicID, name string) (_ ShareGroupInfo, ok bool) {
-	return rep.fsm.GroupByName(topic, name)
+// ShareGroupByName describes the share group of a topic with the given kernel.ShareGroupAddress.Group.
+func (rep *Replica) ShareGroupByName(topic kernel.TopicID, name string) (_ ShareGroupInfo, ok bool) {
+	return rep.fsm.ShareGroupByName(topic, name)
 }
 
-// GroupsOf lists the share groups of a topic.
-func (rep *Replica) GroupsOf(topic kernel.TopicID) []ShareGroupInfo { return rep.fsm.GroupsOf(topic) }
+// ShareGroupsOf lists the share groups of a topic.
+func (rep *Replica) ShareGroupsOf(topic kernel.TopicID) []ShareGroupInfo {
+	return rep.fsm.ShareGroupsOf(topic)
+}

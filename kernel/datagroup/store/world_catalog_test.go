@@ -59,7 +59,7 @@ func (n *wlife) churn() {
 		keep, _ := n.retentionOf(id)
 		body = fsm.SetRetentionCommand(id, keep, n.knows.Revision())
 	case 2:
-		body = fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, n.knows.Revision())
+		body = fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "d"), Topic: id, FromStart: true}, n.knows.Revision())
 	case 3:
 		n.declare(catalog.DropTopic{ID: id})
 		body = fsm.DropTopicCommand(id, n.knows.Revision())

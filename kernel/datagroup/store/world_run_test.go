@@ -108,7 +108,7 @@ func (w *world) make(l *wlife) bool {
 			if i == simLimited {
 				spec.Limits = simLimits()
 			}
-			command := fsm.CreateGroupCommand(spec, 1)
+			command := fsm.CreateShareGroupCommand(spec, 1)
 			ids := do(command)
 			if len(ids) == 0 {
 				return false
@@ -118,7 +118,7 @@ func (w *world) make(l *wlife) bool {
 		}
 	}
 	ids = do(fsm.CreatePartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
-	group := do(fsm.CreateGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
+	group := do(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "bound"), Topic: topicN(91), Owner: true, FromStart: true}, 1))
 	if len(ids) == 0 || len(group) == 0 {
 		return false
 	}

@@ -57,8 +57,8 @@ func SetRetentionCommand(topic kernel.TopicID, r kernel.Retention, revision uint
 	return encodeCommand(cmdSetRetention, &storepb.SetRetention{TopicId: topic[:], Revision: revision, Retention: new(storepb.Retention).Set(r)})
 }
 
-// CreateGroupCommand creates a share group. Its result has the ID.
-func CreateGroupCommand(spec ShareGroupSpec, revision uint64) []byte {
+// CreateShareGroupCommand creates a share group. Its result has the ID.
+func CreateShareGroupCommand(spec ShareGroupSpec, revision uint64) []byte {
 	return CreateAtCommand(spec, nil, revision)
 }
 
@@ -67,8 +67,8 @@ func SetOwnerCommand(id ShareGroupID, owner bool) []byte {
 	return encodeCommand(cmdSetOwner, &storepb.SetOwner{ShareGroup: uint64(id), Owner: owner})
 }
 
-// DropGroupCommand deletes a share group.
-func DropGroupCommand(id ShareGroupID, revision uint64) []byte {
+// DropShareGroupCommand deletes a share group.
+func DropShareGroupCommand(id ShareGroupID, revision uint64) []byte {
 	return encodeCommand(cmdDropGroup, &storepb.DropShareGroup{ShareGroup: uint64(id), Revision: revision})
 }
 

@@ -32,7 +32,7 @@ func (m *Machine) setLimits(d *entry.Decoder) (res CommandResult) {
 	}
 	g := m.groups[id]
 	if g == nil {
-		res.Err = GroupNotFound(id)
+		res.Err = ShareGroupNotFound(id)
 		return res
 	}
 	if c.Revision < g.limited {

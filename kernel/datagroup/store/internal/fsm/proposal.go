@@ -71,8 +71,8 @@ var (
 	ErrFenced = kernel.Errorf(kernel.CodeFenced, "", "", "the session was taken over by another connection")
 )
 
-// GroupNotFound returns the CodeNotFound error for a share group.
-func GroupNotFound(id ShareGroupID) error {
+// ShareGroupNotFound returns the CodeNotFound error for a share group.
+func ShareGroupNotFound(id ShareGroupID) error {
 	return kernel.Errorf(kernel.CodeNotFound, "group", "", "there is no share group %d", id)
 }
 

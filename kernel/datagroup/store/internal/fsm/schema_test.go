@@ -78,7 +78,7 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 		address.Group = fmt.Sprint("\xff", i)
 		spec := ShareGroupSpec{Topic: topic, Address: address, Owner: i%2 == 0, FromStart: i < 2, Limits: limits}
 		specs = append(specs, spec)
-		mustApply(t, m, CreateGroupCommand(spec, 2))
+		mustApply(t, m, CreateShareGroupCommand(spec, 2))
 	}
 	mustApply(t, m, SetLimitsCommand(1, &quorum, 3))
 	mustApply(t, m, MarkCommand(2, 5, nil))
@@ -93,13 +93,13 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 			t.Errorf("retention of partition %d = %+v, want %+v", i, got, want.Retention)
 		}
 	}
-	groups := restored.GroupInfos()
+	groups := restored.ShareGroupInfos()
 	for i, want := range specs {
 		if got := groups[i].Spec; !reflect.DeepEqual(got, want) {
 			t.Errorf("group %d = %+v with limits %+v, want %+v with %+v", i, got, got.Limits, want, want.Limits)
 		}
 	}
-	if want := m.GroupInfos(); !reflect.DeepEqual(groups, want) {
+	if want := m.ShareGroupInfos(); !reflect.DeepEqual(groups, want) {
 		t.Errorf("restored groups = %+v, want %+v", groups, want)
 	}
 	if !bytes.Equal(restored.Snapshot().AppendTo(nil), tables) {
@@ -111,7 +111,7 @@ func TestUnknownFieldsAreIgnored(t *testing.T) {
 	field := protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1)
 	m := newTestMachine()
 	mustApply(t, m, append(CreatePartitionsCommand(kernel.TopicID{1}, []PartitionSpec{{}}, 1), field...))
-	mustApply(t, m, append(CreateGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{1}}, 1), field...))
+	mustApply(t, m, append(CreateShareGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{1}}, 1), field...))
 	want := m.Snapshot().AppendTo(nil)
 
 	var tables []byte
@@ -124,7 +124,7 @@ func TestUnknownFieldsAreIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(restored.groups) != 1 || !bytes.Equal(restored.Snapshot().AppendTo(nil), want) {
-		t.Errorf("restored groups = %+v, want the one created, and equal tables", restored.GroupInfos())
+		t.Errorf("restored groups = %+v, want the one created, and equal tables", restored.ShareGroupInfos())
 	}
 }
 

@@ -15,7 +15,7 @@ func BenchmarkTables(b *testing.B) {
 		id := kernel.TopicID{byte(i * 77), byte(i >> 8), byte(i >> 16), byte(i), 15: byte(i)}
 		a := kernel.SessionAddress("/", fmt.Sprintf("session-%d", i/10), kernel.Plain, fmt.Sprintf("home/%d/device/%d", i/10, i%10))
 		mustApply(b, m, CreatePartitionsCommand(id, []PartitionSpec{{Retention: kernel.RetainUsed}}, 1))
-		mustApply(b, m, CreateGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
+		mustApply(b, m, CreateShareGroupCommand(ShareGroupSpec{Topic: id, Address: a}, 1))
 	}
 	tables := m.Snapshot().AppendTo(nil)
 	b.Run("copy and encode", func(b *testing.B) {

@@ -18,7 +18,7 @@ func TestSnapshotIsImmutable(t *testing.T) {
 		mustApply(t, m, CreatePartitionsCommand(kernel.TopicID{15: byte(i + 1)}, []PartitionSpec{{Retention: age}, {Index: 1}}, 1))
 		for k := range i {
 			a := kernel.ShareGroupAddress{Tenant: "t", Group: fmt.Sprint("g", k)}
-			mustApply(t, m, CreateGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{15: byte(i + 1)}, Address: a, Owner: k%2 == 0}, 1))
+			mustApply(t, m, CreateShareGroupCommand(ShareGroupSpec{Topic: kernel.TopicID{15: byte(i + 1)}, Address: a, Owner: k%2 == 0}, 1))
 		}
 	}
 	want := m.Snapshot().AppendTo(nil)

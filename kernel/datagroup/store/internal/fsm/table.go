@@ -130,8 +130,8 @@ func (tb *table) TopicInfos() []TopicInfo {
 	return infos
 }
 
-// GroupInfos lists the share groups by ID.
-func (tb *table) GroupInfos() []ShareGroupInfo {
+// ShareGroupInfos lists the share groups by ID.
+func (tb *table) ShareGroupInfos() []ShareGroupInfo {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	infos := make([]ShareGroupInfo, 0, len(tb.groups))
@@ -182,8 +182,8 @@ func (tb *table) TopicIDs() []kernel.TopicID {
 	return slices.Collect(maps.Keys(tb.topics))
 }
 
-// GroupByName describes the share group of a topic with the given kernel.ShareGroupAddress.Group.
-func (tb *table) GroupByName(topic kernel.TopicID, name string) (_ ShareGroupInfo, ok bool) {
+// ShareGroupByName describes the share group of a topic with the given kernel.ShareGroupAddress.Group.
+func (tb *table) ShareGroupByName(topic kernel.TopicID, name string) (_ ShareGroupInfo, ok bool) {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	if s := tb.names[groupName{topic, name}]; s != nil {
@@ -192,8 +192,8 @@ func (tb *table) GroupByName(topic kernel.TopicID, name string) (_ ShareGroupInf
 	return ShareGroupInfo{}, false
 }
 
-// GroupsOf lists the share groups of a topic.
-func (tb *table) GroupsOf(topic kernel.TopicID) []ShareGroupInfo {
+// ShareGroupsOf lists the share groups of a topic.
+func (tb *table) ShareGroupsOf(topic kernel.TopicID) []ShareGroupInfo {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	t := tb.topics[topic]
@@ -220,8 +220,8 @@ func (tb *table) PartitionUsage(id kernel.TopicID, index int32) (start, bytes in
 	return 0, 0, false
 }
 
-// GroupInfo describes a share group; ok is false if it does not exist.
-func (tb *table) GroupInfo(id ShareGroupID) (_ ShareGroupInfo, ok bool) {
+// ShareGroupInfo describes a share group; ok is false if it does not exist.
+func (tb *table) ShareGroupInfo(id ShareGroupID) (_ ShareGroupInfo, ok bool) {
 	tb.mu.RLock()
 	defer tb.mu.RUnlock()
 	if s := tb.groups[id]; s != nil {

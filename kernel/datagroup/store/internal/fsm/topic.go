@@ -209,7 +209,7 @@ func (m *Machine) setOwner(d *entry.Decoder) (res CommandResult) {
 	}
 	g := m.groups[id]
 	if g == nil {
-		res.Err = GroupNotFound(id)
+		res.Err = ShareGroupNotFound(id)
 		return res
 	}
 	m.table.mu.Lock()
@@ -251,7 +251,7 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	}
 	g := m.groups[id]
 	if g == nil {
-		res.Err = GroupNotFound(id)
+		res.Err = ShareGroupNotFound(id)
 	}
 	if d.Err() == nil && res.Err == nil {
 		m.table.mu.Lock()

@@ -19,7 +19,7 @@ type ShareGroup struct {
 	Topic   *kernel.Topic
 	// Name is a queue's name, or the share address of another group.
 	Name string
-	// Stats is set by MeasureGroups. It is nil if the leader did not answer.
+	// Stats is set by MeasureShareGroups. It is nil if the leader did not answer.
 	Stats *statuspb.ShareGroup
 }
 
@@ -38,8 +38,8 @@ func (g *ShareGroup) Queue() *kernel.Queue {
 // Count returns one of the group's counts, or 0 without Stats.
 func (g *ShareGroup) Count(c statuspb.Counter) int64 { return g.Stats.GetMeasure().Count(c) }
 
-// Groups lists the share groups that want accepts, by tenant, topic and group.
-func (s *Service) Groups(want func(kernel.ShareGroupAddress) bool) []ShareGroup {
+// ShareGroups lists the share groups that want accepts, by tenant, topic and group.
+func (s *Service) ShareGroups(want func(kernel.ShareGroupAddress) bool) []ShareGroup {
 	list := s.groups(want)
 	slices.SortFunc(list, func(x, y ShareGroup) int {
 		a, b := &x.Address, &y.Address
@@ -64,7 +64,7 @@ func (s *Service) Queues(tenants ...string) []ShareGroup {
 
 func (s *Service) groups(want func(kernel.ShareGroupAddress) bool) (list []ShareGroup) {
 	state := s.cfg.View.State()
-	state.Groups(func(g *catalog.ShareGroup) {
+	state.ShareGroups(func(g *catalog.ShareGroup) {
 		if !want(g.Address) {
 			return
 		}
@@ -75,8 +75,8 @@ func (s *Service) groups(want func(kernel.ShareGroupAddress) bool) (list []Share
 	return list
 }
 
-// Group returns the share group at an address.
-func (s *Service) Group(addr kernel.ShareGroupAddress) (ShareGroup, bool) {
+// ShareGroup returns the share group at an address.
+func (s *Service) ShareGroup(addr kernel.ShareGroupAddress) (ShareGroup, bool) {
 	topic, g := metacache.Lookup(s.cfg.View.State(), addr)
 	if g == nil {
 		return ShareGroup{}, false
@@ -87,26 +87,26 @@ func (s *Service) Group(addr kernel.ShareGroupAddress) (ShareGroup, bool) {
 // Queue returns the share group of a queue name or share address.
 func (s *Service) Queue(tenant, name string) (ShareGroup, bool) {
 	if !kernel.IsShare(name) {
-		return s.Group(kernel.QueueAddress(tenant, name))
+		return s.ShareGroup(kernel.QueueAddress(tenant, name))
 	}
 	addr, _, err := kernel.ParseShare(tenant, name)
 	if err != nil {
 		return ShareGroup{}, false
 	}
 	addr, _ = metacache.ExistingGroup(s.cfg.View.State(), addr, nil)
-	return s.Group(addr)
+	return s.ShareGroup(addr)
 }
 
-// GroupsOfTopic lists the share groups that read the topics of a name, of any kind. Those of MQTT
+// ShareGroupsOfTopic lists the share groups that read the topics of a name, of any kind. Those of MQTT
 // sessions come last.
-func (s *Service) GroupsOfTopic(tenant, name string) []ShareGroup {
+func (s *Service) ShareGroupsOfTopic(tenant, name string) []ShareGroup {
 	var shared, sessions []ShareGroup
 	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
 		topic, ok := s.Topic(tenant, kind, name)
 		if !ok {
 			continue
 		}
-		s.cfg.View.State().GroupsOf(topic.ID, func(g *catalog.ShareGroup) {
+		s.cfg.View.State().ShareGroupsOf(topic.ID, func(g *catalog.ShareGroup) {
 			if g.Address.IsSession() {
 				sessions = append(sessions, newGroup(g, topic.Topic))
 			} else {
@@ -122,8 +122,8 @@ func (s *Service) GroupsOfTopic(tenant, name string) []ShareGroup {
 	return append(shared, sessions...)
 }
 
-// MeasureGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
-func (s *Service) MeasureGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
+// MeasureShareGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
+func (s *Service) MeasureShareGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
 	askLeaders(groups, func(g *ShareGroup) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*ShareGroup) bool {
 		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(groups))}
 		for i, g := range groups {
