@@ -17,7 +17,7 @@ const envPrefix = "TRIVIUM_"
 
 // reservedEnv lists the TRIVIUM_ variables that are not settings. The CLI, tests and
 // scripts use them.
-var reservedEnv = map[string]bool{"BIN": true, "CRASH_ROUNDS": true, "HISTORIES": true, "SEED": true, "NEMESES": true, "CHAOS": true, "LOGS": true, "AMQP_ADDR": true, "URL": true, "USER": true, "PASSWORD": true}
+var reservedEnv = map[string]bool{"BIN": true, "FAULTY_BIN": true, "CRASH_ROUNDS": true, "HISTORIES": true, "SEED": true, "NEMESES": true, "CHAOS": true, "LOGS": true, "AMQP_ADDR": true, "URL": true, "USER": true, "PASSWORD": true}
 
 // Loaded is a configuration together with the origin of each value.
 type Loaded struct {
