@@ -49,6 +49,8 @@ LINT_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trivium/lint
 linter = $(or $(wildcard $(LINT_DIR)/bin/$1),$(shell command -v $1),$(GO) run $2)
 GOLANGCI_LINT ?= $(call linter,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION))
 ACTIONLINT    ?= $(call linter,actionlint,github.com/rhysd/actionlint/cmd/actionlint@v$(ACTIONLINT_VERSION))
+# Cached findings hold absolute paths, so checkouts cannot share a cache.
+export GOLANGCI_LINT_CACHE ?= $(CURDIR)/bin/lint-cache
 
 check: ## gofmt, golangci-lint, actionlint, import rules, and references in comments and documentation
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo "not formatted:"; gofmt -l $$(git ls-files '*.go'); exit 1; }

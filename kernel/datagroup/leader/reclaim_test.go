@@ -12,8 +12,8 @@ import (
 
 // The otherNodes processes from otherProcess on run on other nodes.
 const (
-	otherProcess kernel.ProcessID = 77
-	otherNodes                    = 3
+	otherProcess = kernel.ProcessID(77)
+	otherNodes   = 3
 )
 
 // beginClaims replaces the leader with one that waits for otherProcess.
