@@ -17,7 +17,6 @@ export function Nodes() {
     </span>`;
   const columns = [
     { title: "Node", cell: (n) => html`<span class="name text-nowrap">${n.name}</span>` },
-    cluster.nodes.some((n) => n.zone) && { title: "Zone", cell: (n) => n.zone || html`<${Muted}>None<//>` },
     { title: "State", cell: state },
     numberColumn("Memory", "mem_used", bytes),
     numberColumn("Disk free", "disk_free", bytes),
@@ -96,6 +95,7 @@ function Members({ cluster }) {
     </span>`;
   const nodes = [
     { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
+    cluster.nodes.some((n) => n.zone) && { title: "Zone", cell: (n) => n.zone || html`<${Muted}>None<//>` },
     { title: "State", cell: state },
     { title: "Leads", cell: (n) => n.leads.map(groupName).join(", ") || html`<${Muted}>None<//>` },
     { title: "Cluster address", cell: (n) => n.address },
