@@ -95,7 +95,7 @@ function Members({ cluster }) {
     </span>`;
   const nodes = [
     { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
-    cluster.nodes.some((n) => n.zone) && { title: "Zone", cell: (n) => n.zone || html`<${Muted}>None<//>` },
+    cluster.nodes.some((n) => n.zone) && { title: "Zone", cell: (n) => (n.zone ? html`<span class="text-nowrap">${n.zone}</span>` : html`<${Muted}>None<//>`) },
     { title: "State", cell: state },
     { title: "Leads", cell: (n) => n.leads.map(groupName).join(", ") || html`<${Muted}>None<//>` },
     { title: "Cluster address", cell: (n) => n.address },
