@@ -59,7 +59,9 @@ func TestMovesLoseAndRepeatNothing(t *testing.T) {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(want)
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = io.Copy(listener, listener) })
+	written := make(chan struct{})
 	wg.Go(func() {
+		defer close(written)
 		for rest := want; len(rest) > 0; {
 			n, err := dialer.Write(rest[:min(len(rest), 1+rand.IntN(2*maxPayload))])
 			if err != nil {
@@ -85,6 +87,13 @@ func TestMovesLoseAndRepeatNothing(t *testing.T) {
 	if !bytes.Equal(got, want) {
 		t.Error("the echo differs from what was written")
 	}
+	// The last Write may not have returned yet, and it needs a reader for the acknowledgements.
+	wg.Go(func() {
+		if n, _ := io.Copy(io.Discard, dialer); n != 0 {
+			t.Errorf("read %d bytes after the echo, want 0", n)
+		}
+	})
+	<-written
 	_ = errors.Join(dialer.Close(), listener.Close())
 	wg.Wait()
 }
