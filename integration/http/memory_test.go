@@ -88,11 +88,11 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 
 	_, other := neighbour.channel(t)
 	harness.Must(t, other.Confirm(false))
-	harness.Declare(t, other, "work")
+	harness.Declare(t, other, "jobs")
 	othersAreServed := func(t *testing.T) {
 		t.Helper()
-		harness.PublishConfirmed(t, other, "", "work", amqp.Publishing{Body: []byte("x")})
-		for _, path := range []string{"/health/ready", "/api/logs/" + neighbour.name + "/work/messages?count=1"} {
+		harness.PublishConfirmed(t, other, "", "jobs", amqp.Publishing{Body: []byte("x")})
+		for _, path := range []string{"/health/ready", "/api/logs/" + neighbour.name + "/jobs/messages?count=1"} {
 			neighbour.api().must(t, "GET", path, "")
 		}
 	}
@@ -148,7 +148,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 		neighbour.api().must(t, "GET", "/metrics", "")
 		neighbour.api().must(t, "GET", "/metrics/per-object", "")
 		neighbour.api().must(t, "POST", "/api/exchanges/"+neighbour.name+"/amq.default/publish",
-			`{"routing_key":"work","properties":{},"payload_encoding":"string","payload":"`+strings.Repeat("x", 15<<20)+`"}`)
+			`{"routing_key":"jobs","properties":{},"payload_encoding":"string","payload":"`+strings.Repeat("x", 15<<20)+`"}`)
 	})
 	_, peak, _ := b.Memory()
 	t.Logf("%d routes, peak memory %d MiB", len(admin.Routes()), peak>>20)

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// leaderWait is how long a backup retries a request to a group's leader. It outlasts several
+	// leaderWait is how long a backup retries a request to a group's leader. It covers several
 	// elections, and still lets a backup report a lost quorum well before backupBarrier.
 	leaderWait = 30 * time.Second
 
