@@ -4,7 +4,7 @@
 //
 // To cover a new feature, add a row to operations (operations.go) or to settings
 // (generator.go). An intended difference is excluded in exclusions.go and listed
-// in docs/reference/amqp.md.
+// in docs/reference/amqp.md or, if it is a corner case, in docs/internals/testing.md.
 package differential
 
 import (

@@ -6,8 +6,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// This file keeps sequences away from the differences that docs/reference/amqp.md lists under
-// "Differences from RabbitMQ 4.2". Each comment says what RabbitMQ does.
+// This file keeps sequences away from the differences that docs/reference/amqp.md and
+// docs/internals/testing.md list. Each comment says what RabbitMQ does.
 
 func rejectsPublishes(settings amqp.Table) bool {
 	return settings["overflow"] == "reject-publish" || settings["overflow"] == "reject-publish-dlx"

@@ -4,7 +4,7 @@
 # usage: kgo.sh BINARY [go test flags, such as -test.run TestGroupETL]
 #
 # KGO_TEST_RECORDS is the number of records in the ETL tests (franz-go's default is
-# 500000). KGO_PORT is the node's Kafka port. docs/reference/kafka.md explains the exclusions.
+# 500000). KGO_PORT is the node's Kafka port. docs/internals/testing.md explains the exclusions.
 set -eu
 
 bin=$1
