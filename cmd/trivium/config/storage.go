@@ -14,7 +14,7 @@ import (
 type Storage struct {
 	ScrubInterval time.Duration `key:"scrub_interval" default:"168h" min:"0s" about:"interval between integrity checks that read all segment files; 0 = never"`
 	ScrubRate     Bytes         `key:"scrub_rate" default:"4MiB" min:"64KiB" about:"read limit for integrity checks of segment files, in bytes per second"`
-	FlushSize     Bytes         `key:"flush_size" default:"0" max:"64MiB" about:"size of the log after which a data group writes a segment file and a checkpoint; 0 = 1/16 of the volume, from 32MiB to 64MiB"`
+	FlushSize     Bytes         `key:"flush_size" default:"0" min:"0" max:"64MiB" about:"size of the log after which a data group writes a segment file and a checkpoint; 0 = 1/16 of the volume, from 32MiB to 64MiB"`
 }
 
 // Retention limits how many acknowledged messages are kept for replay.
