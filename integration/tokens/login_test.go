@@ -150,6 +150,46 @@ func TestIssuersAreSeparate(t *testing.T) {
 	}
 }
 
+func TestKeysFileIsReloadedUnlessItIsBroken(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	p := oidctest.Start(t)
+	p.Down.Store(true)
+	path := filepath.Join(t.TempDir(), "keys.pem")
+	replace := func(content []byte) {
+		harness.Must(t, os.WriteFile(path+".new", content, 0o600))
+		harness.Must(t, os.Rename(path+".new", path))
+	}
+	replace(p.PublicKey())
+	b := harness.Start(t, append(issuerArgs(p.URL), "--oidc-keys-file", path)...)
+	login := func(token string) error {
+		_, err := request(b.Addresses, bearer(token), "GET", "whoami", "")
+		return err
+	}
+	awaitLog := func(text string) {
+		t.Helper()
+		harness.Wait(t, harness.Timeout, "the log line "+text, func() bool { return strings.Contains(b.Output(), text) })
+	}
+	old := p.Token(permitted("jti", "1"))
+	harness.Must(t, login(old))
+
+	replace([]byte("no key"))
+	awaitLog("failed to reload the keys of an issuer")
+	if err := login(p.Token(permitted("jti", "2"))); err != nil {
+		t.Errorf("login while the file is broken: got %v, want the old key to be accepted", err)
+	}
+
+	p.Rotate()
+	replace(p.PublicKey())
+	awaitLog("keys of an issuer reloaded")
+	if err := login(p.Token(permitted("jti", "3"))); err != nil {
+		t.Errorf("login with the new key: got %v, want success", err)
+	}
+	if err := login(old); !errors.Is(err, errRefused) {
+		t.Errorf("login with the removed key: got %v, want it refused", err)
+	}
+}
+
 func TestProviderOutageAffectsNoOneElse(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()

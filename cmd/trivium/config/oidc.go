@@ -106,10 +106,7 @@ func (o *OIDC) load() (cfg oidc.Config, key string, err error) {
 		cfg.Client.Parameters[name] = value
 	}
 	if o.KeysFile != "" {
-		text, err := os.ReadFile(o.KeysFile)
-		if err == nil {
-			cfg.Keys, err = oidc.ParseKeys(text)
-		}
+		cfg.Keys, err = oidc.ReadKeys(o.KeysFile)
 		if err != nil {
 			return cfg, "keys_file", err
 		}

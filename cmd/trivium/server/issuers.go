@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/users/filestamp"
 	"github.com/trivium-mq/trivium/kernel/users/oidc"
 )
 
@@ -12,6 +13,7 @@ import (
 func (n *process) startIssuers() ([]auth.Link, error) {
 	var links []auth.Link
 	for _, section := range n.config.Issuers() {
+		stamp := filestamp.Of(section.KeysFile)
 		cfg, err := section.Load()
 		if err != nil {
 			return nil, err
@@ -20,6 +22,11 @@ func (n *process) startIssuers() ([]auth.Link, error) {
 		issuer := oidc.NewIssuer(cfg)
 		n.issuers = append(n.issuers, issuer)
 		n.wg.Go(func() { issuer.Run(n.ctx) })
+		if section.KeysFile != "" {
+			r := &keysReloader{issuer: issuer, path: section.KeysFile, stamp: stamp, log: n.log, hangup: make(chan struct{}, 1)}
+			n.keyFiles = append(n.keyFiles, r)
+			n.wg.Go(func() { r.run(n.ctx) })
+		}
 		links = append(links, auth.Link{
 			Name: cfg.Name, Authenticator: issuer, Signed: true,
 			Allow: auth.Allowed{Tenants: section.Tenants, Roles: section.Roles, Tags: section.Tags},

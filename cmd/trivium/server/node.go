@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
@@ -50,6 +51,7 @@ type process struct {
 	clientCAs *clientCAs // nil if none is configured
 	bound     []boundListener
 	issuers   []*oidc.Issuer
+	keyFiles  []*keysReloader
 	registry  *prometheus.Registry
 	http      *admin.Server
 	servers   map[string]protocolServer // by protocol
@@ -310,16 +312,19 @@ func (n *process) fail(err error) {
 
 func (n *process) certReloader() certReloader { return certReloader{n.binder.certificates, n.log} }
 
-// reload reopens the audit file and reloads the TLS certificates and revocation lists.
+// reload reopens the audit file and reloads the TLS certificates, revocation lists and keys of issuers.
 func (n *process) reload() {
 	n.audit.reopen()
 	if n.clientCAs != nil {
 		n.clientCAs.requestReload()
 	}
+	for _, r := range n.keyFiles {
+		kernel.Signal(r.hangup)
+	}
 	switch {
 	case n.binder.certificates != nil:
 		n.certReloader().reload()
-	case n.audit.file == nil:
+	case n.audit.file == nil && len(n.keyFiles) == 0:
 		n.log.Info().Msg("nothing to reload: no listener uses TLS")
 	}
 }

@@ -28,7 +28,7 @@ func (e ConfigError) Unwrap() error { return e.Err }
 const storageStopTimeout = 3 * time.Second
 
 // Run runs a node until it receives SIGINT or SIGTERM, or fails. SIGHUP reloads the TLS
-// certificates and reopens the audit file.
+// certificates and the keys of issuers, and reopens the audit file.
 func Run(loaded *config.Loaded) error {
 	c := &loaded.Config
 	signals, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

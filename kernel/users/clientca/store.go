@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/users/filestamp"
 )
 
 // Authority configures a CA.
@@ -48,21 +49,10 @@ type Store struct {
 
 // file is the state of a file of certificates or revocation lists.
 type file struct {
-	stamp        stamp
+	stamp        filestamp.Stamp
 	err          error // of the last attempt to load it
 	certificates []*x509.Certificate
 	lists        map[string]*revocations // by the issuer's key
-}
-
-// stamp changes when a file does. It is zero for a missing file.
-type stamp struct{ modified, size int64 }
-
-func stampOf(path string) stamp {
-	info, err := os.Stat(path)
-	if err != nil {
-		return stamp{}
-	}
-	return stamp{info.ModTime().UnixNano(), info.Size()}
 }
 
 // Open loads all files. It accepts a revocation list whose next update is overdue; see Status.
@@ -79,7 +69,7 @@ func (s *Store) Changed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for path, f := range s.files {
-		if stampOf(path) != f.stamp {
+		if filestamp.Of(path) != f.stamp {
 			return true
 		}
 	}
@@ -98,7 +88,7 @@ func (s *Store) Reload() error {
 			f = new(file)
 			s.files[path] = f
 		}
-		f.stamp = stampOf(path)
+		f.stamp = filestamp.Of(path)
 		content, err := os.ReadFile(path)
 		if err == nil {
 			err = parse(f, content)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
@@ -61,12 +62,19 @@ type Config struct {
 type Issuer struct {
 	cfg      Config
 	provider *provider
+	static   atomic.Pointer[[]jose.JSONWebKey] // Config.Keys, or those of SetKeys
 }
 
 // NewIssuer returns an issuer without contacting it. Run must be running while it is used.
 func NewIssuer(cfg Config) *Issuer {
-	return &Issuer{cfg: cfg, provider: newProvider(cfg)}
+	i := &Issuer{cfg: cfg, provider: newProvider(cfg)}
+	i.SetKeys(cfg.Keys)
+	return i
 }
+
+// SetKeys replaces the keys of an issuer that has Config.Keys. The caller must not modify them
+// afterwards.
+func (i *Issuer) SetKeys(keys []jose.JSONWebKey) { i.static.Store(&keys) }
 
 // Name returns Config.Name.
 func (i *Issuer) Name() string { return i.cfg.Name }
@@ -151,7 +159,7 @@ func (i *Issuer) verify(ctx context.Context, token, audience string) (*claims, e
 
 func (i *Issuer) checkSignature(ctx context.Context, signed *jose.JSONWebSignature) error {
 	if len(i.cfg.Keys) > 0 {
-		return checkSignature(signed, i.cfg.Keys)
+		return checkSignature(signed, *i.static.Load())
 	}
 	err := checkSignature(signed, i.provider.current().keys)
 	if !errors.Is(err, errUnknownKey) {

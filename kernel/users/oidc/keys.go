@@ -10,12 +10,22 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/go-jose/go-jose/v4"
 )
 
 // minRSABits is the size of the smallest RSA key (RFC 7518 section 3.3).
 const minRSABits = 2048
+
+// ReadKeys is ParseKeys for the content of a file.
+func ReadKeys(path string) ([]jose.JSONWebKey, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return ParseKeys(text)
+}
 
 // ParseKeys decodes static keys: a JWK Set (RFC 7517), or PEM blocks with public keys or
 // certificates. It fails unless there is a key that can verify tokens.
