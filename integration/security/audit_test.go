@@ -97,7 +97,8 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 	const forwarded, attacker, other = "X-Forwarded-For", "192.0.2.1", "192.0.2.2"
 	path, audit := auditFile(t)
 	b, at := harness.StartSecure(t, harness.NewAuthority(t),
-		"--audit-output", path, "--proxy-trusted", "127.0.0.0/8", "--access-ban-after", "2", "--access-ban-time", "1h")
+		"--audit-output", path, "--proxy-trusted", "127.0.0.0/8", "--proxy-header", "x-forwarded-for",
+		"--access-ban-after", "2", "--access-ban-time", "1h")
 	g := guest(b.Addresses)
 	anna := g.addUser(t, "anna", "management", "%2F")
 	overWebSocket := func(from, user, password string) error {
@@ -123,7 +124,15 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 }
 
 func TestUntrustedPeerCannotForwardAnAddress(t *testing.T) {
-	b := harness.Start(t, "--proxy-trusted", "10.0.0.0/8")
+	b := harness.Start(t, "--proxy-trusted", "10.0.0.0/8", "--proxy-header", "x-forwarded-for")
 	guest(b.Addresses).expect(t, 201, "PUT", "vhosts/shop", "", "X-Forwarded-For", "192.0.2.1")
 	expectLog(t, b.Output, "audit", "vhosts/shop", "peer=127.")
+}
+
+func TestClientOfTrustedBalancerCannotForgeItsAddressByDefault(t *testing.T) {
+	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8")
+	g := guest(b.Addresses)
+	g.addUser(t, "anna", "administrator", "%2F").expect(t, 201, "PUT", "vhosts/shop", "", "X-Forwarded-For", "192.0.2.1")
+	expectLog(t, b.Output, "audit", "vhosts/shop", "peer=0.0.0.0")
+	g.expect(t, 401, "GET", "whoami", "", "X-Forwarded-For", "127.0.0.1") // the client of a local proxy is not local
 }

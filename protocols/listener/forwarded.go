@@ -13,7 +13,7 @@ import (
 type Forwarding struct {
 	Trusted []netip.Prefix // the networks of the proxies
 	// Header is X-Forwarded-For or Forwarded (RFC 7239), in any case. Only one is read, because a
-	// proxy passes on the other as the client sent it.
+	// proxy passes on the other as the client sent it. If it is empty, no header names a client.
 	Header string
 }
 
@@ -21,7 +21,13 @@ type Forwarding struct {
 // that it saw, so the client is the last one that is not a trusted proxy; those before it may be
 // forged. The result is a loopback address only if peer and all later addresses are.
 func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
-	if f.Header == "" || !trusts(f.Trusted, peer) {
+	if !trusts(f.Trusted, peer) {
+		return peer
+	}
+	if f.Header == "" {
+		if isLoopback(peer) && (header.Get("X-Forwarded-For") != "" || header.Get("Forwarded") != "") {
+			return unknownClient()
+		}
 		return peer
 	}
 	client := peer
@@ -30,7 +36,7 @@ func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 			hop, ok := f.parse(element)
 			switch {
 			case !ok && isLoopback(client):
-				return &net.TCPAddr{IP: net.IPv4zero} // an unknown client of a local proxy is not local
+				return unknownClient()
 			case !ok, hop.Addr().IsLoopback() && !isLoopback(client):
 				return client
 			}
@@ -42,6 +48,10 @@ func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 	}
 	return client
 }
+
+// unknownClient returns the address of a local proxy's client that is not known. It must not count
+// as local.
+func unknownClient() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
 
 // parse returns the address in one element of the header. The port is 0 if it is not given.
 func (f Forwarding) parse(element string) (netip.AddrPort, bool) {

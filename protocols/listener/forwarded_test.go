@@ -20,6 +20,8 @@ func TestForwardedClient(t *testing.T) {
 		{"loopback from a remote proxy", list, "10.0.0.1:9", "::ffff:127.0.0.1", "10.0.0.1:9"},
 		{"loopback behind a remote hop", list, "127.0.0.1:9", "127.0.0.1, 10.0.0.2", "10.0.0.2:0"},
 		{"unknown client of a local proxy", list, "127.0.0.1:9", "unknown", "0.0.0.0:0"},
+		{"no header is trusted", "", "10.0.0.1:9", "", "10.0.0.1:9"},
+		{"no header of a local proxy is trusted", "", "127.0.0.1:9", "", "0.0.0.0:0"},
 		{"malformed", list, "10.0.0.1:9", "192.0.2.1, x", "10.0.0.1:9"},
 		{"RFC 7239", rfc, "10.0.0.1:9", `for="x, proto=https;For="[2001:db8::1]:4711"`, "[2001:db8::1]:4711"},
 		{"RFC 7239 without a port", rfc, "10.0.0.1:9", `for="[2001:db8::1]";by=10.0.0.1`, "[2001:db8::1]:0"},

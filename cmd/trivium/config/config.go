@@ -78,13 +78,13 @@ type HTTP struct {
 // Proxy configures support for load balancers.
 type Proxy struct {
 	Trusted Networks `key:"trusted" about:"''networks'' of the proxies that may name their clients, with the PROXY protocol or proxy.header, such as 10.0.0.0/8"`
-	Header  string   `key:"header" default:"x-forwarded-for" choice:"x-forwarded-for|forwarded|off" about:"HTTP header to which trusted proxies append the address of an HTTP or WebSocket client"`
+	Header  string   `key:"header" default:"off" choice:"x-forwarded-for|forwarded|off" about:"HTTP header to which trusted proxies append the address of an HTTP or WebSocket client"`
 }
 
 // Forwarding returns the rule for HTTP and WebSocket requests from proxies.
 func (p *Proxy) Forwarding() listener.Forwarding {
 	if p.Header == off {
-		return listener.Forwarding{}
+		return listener.Forwarding{Trusted: p.Trusted}
 	}
 	return listener.Forwarding{Trusted: p.Trusted, Header: p.Header}
 }

@@ -23,17 +23,14 @@ func checkTags(p *problems, section string, tenants, tags []string) {
 	}
 }
 
-// checkProxyHeader warns if a proxy that forwards TCP connections is also trusted, by default, with
-// the HTTP header that its clients write.
+// checkProxyHeader warns if the trusted proxies have no way to name their clients.
 func (c *Config) checkProxyHeader(p *problems) {
-	if p.loaded.byName["proxy.header"].Where != FromDefault {
+	if len(c.Proxy.Trusted) == 0 || p.loaded.byName["proxy.header"].Where != FromDefault {
 		return
 	}
-	sockets := slices.DeleteFunc(c.Sockets(), func(s Socket) bool { return s.Address.Off() })
-	usesProxyProtocol := func(s Socket) bool { return s.Proxy != off }
-	usesHeader := func(s Socket) bool { return (s.Web || s.Protocol == "http") && s.Proxy != "required" }
-	if len(c.Proxy.Trusted) > 0 && slices.ContainsFunc(sockets, usesProxyProtocol) && slices.ContainsFunc(sockets, usesHeader) {
-		p.warn("proxy.header", "is not set, so HTTP clients of a proxy that only forwards TCP can forge their address; "+
-			"set it to off for such a proxy, or else to x-forwarded-for")
+	usesProxyProtocol := func(s Socket) bool { return !s.Address.Off() && s.Protocol != "cluster" && s.Proxy != off }
+	if !slices.ContainsFunc(c.Sockets(), usesProxyProtocol) {
+		p.warn("proxy.header", "is not set and no listener uses the PROXY protocol, so the clients of a proxy share its address; "+
+			"set it to x-forwarded-for or forwarded if all trusted proxies write that header")
 	}
 }

@@ -90,7 +90,8 @@ externalKafka:
   # {id} is replaced in these too.
   annotations: {}
 
-# An Ingress for the console and the HTTP API.
+# An Ingress for the console and the HTTP API. To see the addresses of its clients, set
+# config.proxy.trusted to the controller's network and config.proxy.header to x-forwarded-for.
 ingress:
   host: ""
   className: ""
