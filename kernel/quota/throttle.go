@@ -18,7 +18,8 @@ const (
 // concurrent use. The zero value delays nothing.
 //
 // Connections take turns, one publish each. A publish waits for its user's rates first, so that a
-// user who is over them does not use up those of the tenant.
+// user who is over them does not use up those of the tenant. Neither does a publish that
+// will be refused; see SetRefused.
 type Throttle struct {
 	s       *Service
 	subject Subject
@@ -30,6 +31,9 @@ type throttleState struct {
 	version  *uint64 // Service.rateVersion of stages
 	stages   []stage
 	counters *counters
+
+	refused bool           // see SetRefused
+	private [units]*bucket // replace the tenant's buckets while refused is set; nil until then
 
 	// These describe the publish that is waiting, if one is.
 	waiting   bool
@@ -79,12 +83,35 @@ func (t *Throttle) resolve() {
 	tenant := quotasOf(t.s.cfg.View.State(), Scope{Tenant: t.subject.Tenant})
 	for unit, name := range rateQuotas {
 		if limit, ok := tenant.Limit(name); ok {
-			stages = append(stages, stage{t.s.rates.bucket(rateKey{Subject{Tenant: t.subject.Tenant}, unit}, limit, now), unit})
+			stages = append(stages, stage{t.tenantBucket(unit, limit, now), unit})
 		}
 	}
 	if !slices.Equal(stages, t.limits.stages) {
 		t.Cancel()
 		t.limits.stages = stages
+	}
+}
+
+// tenantBucket returns the bucket that applies a rate of the tenant, and sets its limit.
+func (t *Throttle) tenantBucket(unit int, limit int64, now time.Time) *bucket {
+	l := t.limits
+	if !l.refused {
+		return t.s.rates.bucket(rateKey{Subject{Tenant: t.subject.Tenant}, unit}, limit, now)
+	}
+	if l.private[unit] == nil {
+		l.private[unit] = newBucket(float64(limit), competition{nodes: 1}, now)
+	}
+	l.private[unit].setLimit(float64(limit), now)
+	return l.private[unit]
+}
+
+// SetRefused says whether the following publishes will be refused for lack of a permission. Those
+// count towards the user's rates, but take nothing from the tenant's other clients: the connection
+// waits as if it had the tenant's rates to itself. It has no effect unless Limited reports true.
+func (t *Throttle) SetRefused(refused bool) {
+	if t.Limited() && t.limits.refused != refused {
+		t.limits.refused = refused
+		t.resolve()
 	}
 }
 

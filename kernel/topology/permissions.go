@@ -223,32 +223,46 @@ func (c *Client) topicRefused(act kernel.Action, exchange, key string) error {
 // AllowKeys checks keys of a publish to an exchange: at a topic exchange they
 // need the topic permission.
 func (c *Client) AllowKeys(table *routing.Table, exchange string, keys ...string) error {
+	return c.denied(c.checkKeys(table, exchange, keys...))
+}
+
+func (c *Client) checkKeys(table *routing.Table, exchange string, keys ...string) error {
 	if x, _, ok := table.Exchange(exchange); !ok || x.RoutingType() != kernel.Topics {
 		return nil
 	}
 	for _, key := range keys {
 		if err := checkNotSystem(exchange, key); err != nil {
-			return c.denied(err)
+			return err
 		}
 		if exchange == kernel.ExchangeTopic && kernel.KeyIsName(key) && c.Rights().MayName(kernel.Write, key) {
 			continue
 		}
-		if err := c.allowKey(kernel.Write, exchange, key); err != nil {
-			return err
+		if !c.Rights().MayKey(kernel.Write, exchange, key) {
+			return c.topicRefused(kernel.Write, exchange, key)
 		}
 	}
 	return nil
 }
 
+// MayPublish reports whether the user may publish to an exchange with a routing key.
+func (c *Client) MayPublish(table *routing.Table, exchange, key string) bool {
+	return c.May(kernel.Write, KindExchange, exchange) && c.checkKeys(table, exchange, key) == nil
+}
+
 // AllowName checks a publish to an MQTT topic, which counts as one to ExchangeTopic.
-func (c *Client) AllowName(name string) error {
+func (c *Client) AllowName(name string) error { return c.denied(c.checkName(name)) }
+
+// MayPublishName reports whether AllowName would succeed.
+func (c *Client) MayPublishName(name string) bool { return c.checkName(name) == nil }
+
+func (c *Client) checkName(name string) error {
 	if err := checkNotSystem(kernel.ExchangeTopic, name); err != nil {
-		return c.denied(err)
-	}
-	if err := c.Allow(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}
-	return c.AllowMQTTName(kernel.Write, name)
+	if err := c.check(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
+		return err
+	}
+	return c.checkMQTTName(kernel.Write, name)
 }
 
 // AllowReply checks an MQTT reply to a queue. Write on the queue is enough, so that

@@ -93,7 +93,7 @@ func publish(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.awaitTurn(conn, len(raw)); err != nil {
+	if err := c.awaitTurn(conn, x.Name, *b.Key, len(raw)); err != nil {
 		return err
 	}
 	opt.Mandatory = true

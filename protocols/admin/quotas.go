@@ -102,11 +102,12 @@ func putQuotas(c *call) error {
 const publishTurnWait = 50 * time.Millisecond
 
 // awaitTurn applies the rate quotas to a publish of size bytes.
-func (c *call) awaitTurn(conn *broker.Conn, size int) error {
+func (c *call) awaitTurn(conn *broker.Conn, exchange, key string, size int) error {
 	throttle := conn.Throttle()
 	if !throttle.Limited() {
 		return nil
 	}
+	throttle.SetRefused(!conn.MayPublish(conn.Tenant().Table(), exchange, key))
 	ctx, cancel := context.WithTimeout(c.r.Context(), publishTurnWait)
 	defer cancel()
 	if throttle.Wait(ctx.Done(), 1, size) {

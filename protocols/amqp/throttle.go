@@ -1,6 +1,10 @@
 package amqp
 
-import "time"
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+)
 
 // A publish that exceeds a rate quota waits for its turn. The connection stops reading meanwhile,
 // before the message's body, so TCP slows the client and the node holds no memory for it. The
@@ -11,7 +15,7 @@ import "time"
 
 // admitPublish applies the rates to a publish whose header has arrived. It reports false if the
 // publish has not had its turn and must be held.
-func (c *conn) admitPublish(ch *channel, size int) (admitted bool, err error) {
+func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, size int) (admitted bool, err error) {
 	if !c.throttle.Limited() {
 		return true, nil
 	}
@@ -21,6 +25,7 @@ func (c *conn) admitPublish(ch *channel, size int) (admitted bool, err error) {
 	if err := c.awaitHeld(0); err != nil { // a transaction follows the held publishes
 		return false, err
 	}
+	c.throttle.SetRefused(!ch.pub.MayPublish(m.Exchange, m.RoutingKey))
 	for {
 		pause := c.throttle.Delay(1, size)
 		if pause == 0 {
@@ -48,6 +53,9 @@ func (c *conn) sleep(d time.Duration) bool {
 func (c *conn) admitHeld(h *heldPublish) bool {
 	b := &c.blocked
 	if !h.admitted {
+		if c.throttle.Limited() {
+			c.throttle.SetRefused(!h.pub.MayPublish(h.method.Exchange, h.method.RoutingKey))
+		}
 		b.pause = c.throttle.Delay(1, len(h.header)+len(h.body))
 		h.admitted = b.pause == 0
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // Rate quotas follow KIP-219: a Produce response carries the time for which the client should not
@@ -23,13 +24,12 @@ var errOverRate = kernel.Errorf(kernel.CodeLimit, "", "", "the publish rate quot
 
 // awaitTurn applies the rate quotas to a request. It reports false if the request must be refused.
 func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {
-	messages, bytes := 0, 0
+	var permitted, refused produceCost
 	for i := range req.Topics {
-		for _, p := range req.Topics[i].Partitions {
-			records, _ := kernel.BatchPayload(p.Records)
-			// The count is not checked yet, and a wrong one must not stop the tenant's other clients.
-			messages += min(max(records, 0), len(p.Records))
-			bytes += len(p.Records)
+		if qt := &req.Topics[i]; c.mayProduce(req.Version, qt) {
+			permitted.add(qt)
+		} else {
+			refused.add(qt)
 		}
 	}
 	ctx := c.drain
@@ -38,7 +38,40 @@ func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(req.TimeoutMillis)*time.Millisecond/2)
 		defer cancel()
 	}
-	return c.throttle.Wait(ctx.Done(), messages, bytes)
+	if refused.topics > 0 {
+		c.throttle.SetRefused(true)
+		if !c.throttle.Wait(ctx.Done(), refused.messages, refused.bytes) {
+			return false
+		}
+		if permitted.topics == 0 {
+			return true
+		}
+	}
+	c.throttle.SetRefused(false)
+	return c.throttle.Wait(ctx.Done(), permitted.messages, permitted.bytes)
+}
+
+// produceCost is what some topics of a Produce request count towards the rates.
+type produceCost struct{ topics, messages, bytes int }
+
+func (cost *produceCost) add(qt *kmsg.ProduceRequestTopic) {
+	cost.topics++
+	for _, p := range qt.Partitions {
+		records, _ := kernel.BatchPayload(p.Records)
+		// The count is not checked yet, and a wrong one must not stop the tenant's other clients.
+		cost.messages += min(max(records, 0), len(p.Records))
+		cost.bytes += len(p.Records)
+	}
+}
+
+// mayProduce reports whether the user may write to a topic of a Produce request. It logs no denial.
+func (c *conn) mayProduce(version int16, qt *kmsg.ProduceRequestTopic) bool {
+	if version >= 13 {
+		t, ok := c.client.TopicByID(qt.TopicID)
+		return ok && c.client.May(kernel.Write, topology.KindTopic, t.Name)
+	}
+	name, ok := topicName(qt.Topic)
+	return ok && c.client.May(kernel.Write, topology.KindTopic, name)
 }
 
 // beginMute returns the throttle time of a request that has been counted.

@@ -185,7 +185,7 @@ func (c *conn) read() error {
 // handle handles one packet after CONNECT.
 func (c *conn) handle(first byte, body []byte) error {
 	if first>>4 == wire.Publish {
-		if err := c.awaitTurn(len(body)); err != nil {
+		if err := c.admitPublish(first, body); err != nil {
 			return err
 		}
 		return c.publish(first, body)

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/quota"
 	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/users"
 )
 
@@ -48,6 +49,9 @@ type client interface {
 type attachment interface {
 	// Publish publishes exactly once under a QoS 2 packet ID, or normally if that is 0.
 	Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (matched int, err error)
+	// MayPublish is publish.Publisher.MayPublishName. For an empty topic it checks only the
+	// permission that all topics need.
+	MayPublish(topic string) bool
 	// Drain is publish.Publisher.Drain.
 	Drain(ctx context.Context) error
 	// Trim releases the memory for publishing, and reports false if publishes still need it.
@@ -108,6 +112,16 @@ func (s *brokerSession) Publish(packetID uint16, topic string, r *kernel.Record,
 		})
 	}
 	return s.publisher.Send(topic, r, opt, token)
+}
+
+func (s *brokerSession) MayPublish(topic string) bool {
+	switch {
+	case topic == "":
+		return s.conn.May(kernel.Write, topology.KindExchange, kernel.ExchangeTopic)
+	case s.publisher == nil:
+		return s.conn.MayPublishName(topic)
+	}
+	return s.publisher.MayPublishName(topic)
 }
 
 func (s *brokerSession) Drain(ctx context.Context) error {

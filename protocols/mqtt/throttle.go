@@ -12,13 +12,43 @@ import (
 // the shortest keep alive.
 const pingInterval = 500 * time.Millisecond
 
-// awaitTurn applies the rate quotas to a PUBLISH of size bytes. The connection does not read while
-// it waits, which delays the acks and lets TCP slow the client. The keep alive is suspended.
-func (c *conn) awaitTurn(size int) error {
+// admitPublish is awaitTurn for a complete PUBLISH, unless that has had its turn.
+func (c *conn) admitPublish(first byte, body []byte) error {
 	if c.admitted {
 		c.admitted = false
 		return nil
 	}
+	if !c.throttle.Limited() {
+		return nil
+	}
+	topic := c.peekTopic(first, body)
+	c.throttle.SetRefused(topic == "" || !c.session.MayPublish(topic))
+	return c.awaitTurn(len(body))
+}
+
+// peekTopic is topicOf for a PUBLISH that has not been parsed. It defines no alias, and returns ""
+// for a packet that is invalid.
+func (c *conn) peekTopic(first byte, body []byte) string {
+	var m wire.Message
+	if m.Parse(c.version, first, body) != nil {
+		return ""
+	}
+	if len(m.Topic) > 0 {
+		return c.names.of(m.Topic)
+	}
+	p := &m.Properties
+	p.LimitUsers(c.server.limits.UserProperties)
+	for p.Next() {
+		if p.ID == wire.PropTopicAlias && int(p.Num) < len(c.aliases) {
+			return c.aliases[p.Num]
+		}
+	}
+	return ""
+}
+
+// awaitTurn applies the rate quotas to a PUBLISH of size bytes. The connection does not read while
+// it waits, which delays the acks and lets TCP slow the client. The keep alive is suspended.
+func (c *conn) awaitTurn(size int) error {
 	pause := c.throttle.Delay(1, size)
 	if pause == 0 {
 		return nil
@@ -44,6 +74,9 @@ func (c *conn) admitLargePublish() error {
 	first, size := c.reader.PendingLarge()
 	if size == 0 || first>>4 != wire.Publish || c.admitted {
 		return nil
+	}
+	if c.throttle.Limited() {
+		c.throttle.SetRefused(!c.session.MayPublish(string(c.reader.PendingTopic())))
 	}
 	err := c.awaitTurn(size)
 	c.admitted = true

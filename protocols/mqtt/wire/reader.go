@@ -93,6 +93,21 @@ func (r *Reader) PendingLarge() (first byte, size int) {
 	return r.buf[r.r], r.need
 }
 
+// PendingTopic returns the topic name of the PUBLISH that PendingLarge reports, or nil if the name is
+// invalid or has not arrived. It aliases the buffer.
+func (r *Reader) PendingTopic() []byte {
+	rest := r.buf[r.r+1 : r.w]
+	_, n, err := varint(rest)
+	if err != nil || n == 0 {
+		return nil
+	}
+	topic, _, ok := cutBytes(rest[n:])
+	if !ok || checkTopic(topic) != nil {
+		return nil
+	}
+	return topic
+}
+
 // Buffered returns the number of buffered bytes that Take has not returned.
 func (r *Reader) Buffered() int { return r.w - r.r }
 
