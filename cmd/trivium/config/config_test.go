@@ -84,7 +84,7 @@ mqtt:
   ws_origins:
     - https://a.example.com
     - https://b.example.com
-proxy: {trusted: [10.0.0.0/8, "::1"]}
+proxy: {trusted: [10.0.0.0/8, "::1"], header: forwarded}
 access: {anonymous: false}
 tls:
 `, []string{"PATH=/bin", "TRIVIUM_NODE_DATA=/b", "TRIVIUM_AMQP_LISTEN=127.0.0.1:2", "TRIVIUM_BIN=x", "TRIVIUM_MQTT_WS_PATH=/x"},
