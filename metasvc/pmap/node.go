@@ -8,21 +8,23 @@ import (
 // maxItems is the maximum number of entries per node. A change copies one node per level.
 const maxItems = 16
 
-type entry[V any] struct {
+// entry holds its value as an interface. Go compiles the methods of a generic type again in
+// every package that can reach it, which for a generic tree took a third of the build time.
+type entry struct {
 	key string
-	val V
+	val any
 }
 
 // node is a B-tree node. It is immutable once it is part of a map, and its slices have no
 // spare capacity. No node is empty, and most are at least half full.
-type node[V any] struct {
-	items    []entry[V]
-	children []*node[V] // nil in a leaf, else one more than items
+type node struct {
+	items    []entry
+	children []*node // nil in a leaf, else one more than items
 }
 
 // search returns the index of the first item whose key is not less than k, and whether the
 // key equals k.
-func (n *node[V]) search(k string) (int, bool) {
+func (n *node) search(k string) (int, bool) {
 	lo, hi := 0, len(n.items)
 	for lo < hi {
 		mid := int(uint(lo+hi) >> 1)
@@ -40,52 +42,51 @@ func (n *node[V]) search(k string) (int, bool) {
 
 // split is the result of a put: the new node and, if it overflowed, a right sibling and
 // the item between them.
-type split[V any] struct {
-	left  *node[V]
-	mid   entry[V]
-	right *node[V] // nil if the node did not overflow
+type split struct {
+	left  *node
+	mid   entry
+	right *node // nil if the node did not overflow
 	added bool
 }
 
-func (n *node[V]) put(e entry[V]) split[V] {
+func (n *node) put(e entry) split {
 	i, found := n.search(e.key)
 	if found {
-		c := &node[V]{slices.Clone(n.items), n.children}
+		c := &node{slices.Clone(n.items), n.children}
 		c.items[i] = e
-		return split[V]{left: c}
+		return split{left: c}
 	}
 	if n.children == nil {
-		c := &node[V]{items: inserted(n.items, i, e)}
+		c := &node{items: inserted(n.items, i, e)}
 		return c.halve(i, true)
 	}
 	s := n.children[i].put(e)
 	if s.right == nil {
-		c := &node[V]{n.items, slices.Clone(n.children)}
+		c := &node{n.items, slices.Clone(n.children)}
 		c.children[i] = s.left
-		return split[V]{left: c, added: s.added}
+		return split{left: c, added: s.added}
 	}
-	c := &node[V]{inserted(n.items, i, s.mid), inserted(n.children, i+1, s.right)}
+	c := &node{inserted(n.items, i, s.mid), inserted(n.children, i+1, s.right)}
 	c.children[i] = s.left
 	return c.halve(i, s.added)
 }
 
 // halve splits a new node if it has overflowed; i is the index of the last insert.
 // Inserting keys in ascending order leaves the nodes full.
-func (n *node[V]) halve(i int, added bool) split[V] {
+func (n *node) halve(i int, added bool) split {
 	if len(n.items) <= maxItems {
-		return split[V]{left: n, added: added}
+		return split{left: n, added: added}
 	}
 	at := maxItems / 2
 	if i == maxItems {
 		at = maxItems - 1
 	}
-	s := split[V]{left: n.part(0, at), mid: n.items[at], right: n.part(at+1, len(n.items)), added: added}
-	return s
+	return split{left: n.part(0, at), mid: n.items[at], right: n.part(at+1, len(n.items)), added: added}
 }
 
 // part copies items [from, to) and their children.
-func (n *node[V]) part(from, to int) *node[V] {
-	c := &node[V]{items: exact(n.items[from:to])}
+func (n *node) part(from, to int) *node {
+	c := &node{items: exact(n.items[from:to])}
 	if n.children != nil {
 		c.children = exact(n.children[from : to+1])
 	}
@@ -93,17 +94,17 @@ func (n *node[V]) part(from, to int) *node[V] {
 }
 
 // remove returns the node without k, possibly empty, and whether k was present.
-func (n *node[V]) remove(k string) (*node[V], bool) {
+func (n *node) remove(k string) (*node, bool) {
 	i, found := n.search(k)
 	if n.children == nil {
 		if !found {
 			return n, false
 		}
-		return &node[V]{items: without(n.items, i)}, true
+		return &node{items: without(n.items, i)}, true
 	}
-	c := &node[V]{n.items, slices.Clone(n.children)}
+	c := &node{n.items, slices.Clone(n.children)}
 	if found {
-		var last entry[V]
+		var last entry
 		c.items = slices.Clone(n.items)
 		c.children[i], last = n.children[i].removeLast()
 		c.items[i] = last
@@ -118,13 +119,13 @@ func (n *node[V]) remove(k string) (*node[V], bool) {
 }
 
 // removeLast returns the node without its last entry.
-func (n *node[V]) removeLast() (*node[V], entry[V]) {
+func (n *node) removeLast() (*node, entry) {
 	last := len(n.items) - 1
 	if n.children == nil {
-		return &node[V]{items: without(n.items, last)}, n.items[last]
+		return &node{items: without(n.items, last)}, n.items[last]
 	}
-	c := &node[V]{n.items, slices.Clone(n.children)}
-	var e entry[V]
+	c := &node{n.items, slices.Clone(n.children)}
+	var e entry
 	c.children[last+1], e = n.children[last+1].removeLast()
 	c.rebalance(last + 1)
 	return c, e
@@ -132,7 +133,7 @@ func (n *node[V]) removeLast() (*node[V], entry[V]) {
 
 // rebalance merges an underfull child i of a new node with a sibling, or redistributes
 // their items.
-func (n *node[V]) rebalance(i int) {
+func (n *node) rebalance(i int) {
 	if len(n.children[i].items) >= maxItems/2 {
 		return
 	}
@@ -140,7 +141,7 @@ func (n *node[V]) rebalance(i int) {
 		i--
 	}
 	l, r := n.children[i], n.children[i+1]
-	both := &node[V]{items: slices.Concat(l.items, []entry[V]{n.items[i]}, r.items)}
+	both := &node{items: slices.Concat(l.items, []entry{n.items[i]}, r.items)}
 	if l.children != nil {
 		both.children = slices.Concat(l.children, r.children)
 	}
@@ -157,7 +158,7 @@ func (n *node[V]) rebalance(i int) {
 
 // walk calls fn for the entries with keys at or after from. It stops and returns false
 // when fn does.
-func (n *node[V]) walk(from string, fn func(e *entry[V]) bool) bool {
+func (n *node) walk(from string, fn func(e *entry) bool) bool {
 	i, found := n.search(from)
 	if n.children != nil && !found && !n.children[i].walk(from, fn) {
 		return false

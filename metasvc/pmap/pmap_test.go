@@ -102,8 +102,8 @@ func TestMapIsBalanced(t *testing.T) {
 				m = m.Put(k, i)
 			}
 			checkInvariants(t, m, len(keys))
-			if order == "ascending" && leaves(m.root) > len(keys)/(maxItems-1)+1 {
-				t.Errorf("got %d leaves for %d ascending keys, want densely packed leaves", leaves(m.root), len(keys))
+			if order == "ascending" && leaves(m.tree.root) > len(keys)/(maxItems-1)+1 {
+				t.Errorf("got %d leaves for %d ascending keys, want densely packed leaves", leaves(m.tree.root), len(keys))
 			}
 			full := m
 			rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
@@ -117,7 +117,7 @@ func TestMapIsBalanced(t *testing.T) {
 				}
 			}
 			checkInvariants(t, full, len(keys))
-			if m.root != nil || m.Len() != 0 {
+			if m.tree.root != nil || m.Len() != 0 {
 				t.Fatalf("Len() = %d after deleting all keys, want 0 and a nil root", m.Len())
 			}
 		})
@@ -139,13 +139,13 @@ func checkInvariants(t *testing.T, m Map[int], want int) {
 		t.Fatalf("%d entries, Len %d, want %d", n, m.Len(), want)
 	}
 	depths := make(map[int]bool)
-	shape(t, m.root, 0, depths)
+	shape(t, m.tree.root, 0, depths)
 	if len(depths) > 1 {
 		t.Fatalf("leaves at depths %v, want a single depth", depths)
 	}
 }
 
-func shape(t *testing.T, n *node[int], depth int, depths map[int]bool) {
+func shape(t *testing.T, n *node, depth int, depths map[int]bool) {
 	if n == nil {
 		return
 	}
@@ -160,7 +160,7 @@ func shape(t *testing.T, n *node[int], depth int, depths map[int]bool) {
 	}
 }
 
-func leaves(n *node[int]) int {
+func leaves(n *node) int {
 	if n.children == nil {
 		return 1
 	}
