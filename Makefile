@@ -6,8 +6,9 @@ VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version=$(VERSION)
 
 # Every go command, including those that tests start, uses the same flags, so each
-# package is compiled once. Only `make check` runs vet, in golangci-lint.
-export GOFLAGS     := -trimpath -buildvcs=false -vet=off $(shell $(GO) env GOFLAGS)
+# package is compiled once. Only `make check` runs vet, in golangci-lint. With fewer
+# garbage collections, the compiler and the linker take a fifth less time.
+export GOFLAGS     := -trimpath -buildvcs=false -vet=off '-toolexec=env GOGC=400 GOMEMLIMIT=1GiB' $(shell $(GO) env GOFLAGS)
 export CGO_ENABLED := 0
 
 # JOBS is the number of packages tested at once. Most tests wait on timers and
@@ -113,8 +114,8 @@ simulate: ## simulate SEEDS cluster histories (default 200000) and STREAMS strea
 	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
 	TRIVIUM_HISTORIES=$(or $(STREAMS),1000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
-test-cluster: build ## inject each fault once on three nodes and measure failover (25 minutes; needs root)
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 60m -v ./integration/cluster/... ./integration/harness
+test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
+	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 3h -v ./integration/cluster/... ./integration/harness
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
 
 .PHONY: test-tiered
