@@ -26,14 +26,14 @@ type Fetch struct {
 	unsynced int // bytes written since the last sync
 }
 
-// Fetch starts or resumes the download of a missing or corrupt segment. The error
+// Fetch starts or resumes the download of a missing, corrupt or evicted segment. The error
 // matches fs.ErrNotExist if the log no longer has the segment.
 func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	s, _ := l.wanted(id)
 	if s == nil {
 		return nil, fmt.Errorf("log: fetch segment %x: %w", id, fs.ErrNotExist)
 	}
-	f := &Fetch{log: l, meta: s.meta, name: l.path(id) + partSuffix[len(suffix):]}
+	f := &Fetch{log: l, meta: s.meta, name: l.partPath(id)}
 	file, err := l.fs.OpenFile(f.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		file, err = l.fs.Create(f.name)

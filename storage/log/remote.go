@@ -198,9 +198,17 @@ func (l *Log) LiveRuns(id uint64) ([]segment.Run, error) {
 	}), nil
 }
 
-// HasRemote reports whether some of the partition's records are in a remote segment.
-func (p *Partition) HasRemote() bool {
-	return p.log.tiered.Load() && slices.ContainsFunc(p.snapshot().runs, func(r run) bool { return p.log.hasObject(r.seg) })
+// FirstRemote returns the partition's oldest run that is in a remote segment, and that segment.
+func (p *Partition) FirstRemote() (first segment.Run, in SegmentMeta, ok bool) {
+	if !p.log.tiered.Load() {
+		return first, in, false
+	}
+	for _, r := range p.snapshot().runs {
+		if p.log.hasObject(r.seg) {
+			return r.Run, r.seg.meta, true
+		}
+	}
+	return first, in, false
 }
 
 // Pending returns the PendingError that a read at offset gives, or nil.

@@ -73,6 +73,8 @@ func SegmentID(name string) (id uint64, ok bool) {
 
 func (l *Log) path(id uint64) string { return path.Join(l.dir, SegmentName(id)) }
 
+func (l *Log) partPath(id uint64) string { return l.path(id) + partSuffix[len(suffix):] }
+
 // openSegments opens the segments of m and removes the files that neither m nor a
 // retained manifest lists.
 func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
@@ -339,11 +341,14 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 	return nil
 }
 
-// removeFiles deletes a segment's file and its summary.
+// removeFiles deletes a segment's file, its summary, and what is left of a download of a remote one.
 func (l *Log) removeFiles(id uint64) error {
 	err := l.removeIfExists(l.path(id))
 	if _, sizeErr := l.fs.Size(l.summaryPath(id)); sizeErr == nil {
 		err = errors.Join(err, l.fs.Remove(l.summaryPath(id)))
+		if _, sizeErr := l.fs.Size(l.partPath(id)); sizeErr == nil {
+			err = errors.Join(err, l.fs.Remove(l.partPath(id)))
+		}
 	}
 	return err
 }

@@ -233,6 +233,9 @@ func (rep *Replica) tick() {
 	if rep.snapshots != nil {
 		rep.budget.update(rep.fsm.Log().Segments(), rep.shards)
 	}
+	if rep.tier != nil {
+		rep.compactor.inputs.expire(rep.clock.mono(), rep.cfg.Bucket.Outage() != nil)
+	}
 	switch {
 	case rep.spiller != nil:
 		kernel.Signal(rep.spiller.wake)

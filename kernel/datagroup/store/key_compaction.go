@@ -39,9 +39,12 @@ type compactor struct {
 	burstStart int64       // monotonic; 0 while idle
 	nextFlush  int64       // monotonic
 	nextLog    int64       // monotonic; see logPause
+	flushDue   bool        // a run was read back, which a restart repeats until there is a checkpoint
 
 	mu      sync.Mutex
 	retryAt map[PartitionID]int64 // monotonic; partitions whose last step failed
+
+	inputs heldInputs
 
 	retainMu  sync.Mutex // held by Replica.Retain
 	retainers map[PartitionID]*log.Retainer
@@ -56,11 +59,12 @@ func (c *compactor) step(ctx context.Context) {
 		return
 	}
 	list := g.fsm.CompactedFrom(c.next)
-	if now >= c.nextFlush && s.Queued() == 0 && slices.ContainsFunc(list, c.needsFlush) {
+	if now >= c.nextFlush && s.Queued() == 0 && (c.flushDue || slices.ContainsFunc(list, c.needsFlush)) {
 		c.nextFlush = now + int64(compactFlushEvery)
 		if _, err := g.do(ctx, fsm.FlushCommand()); err != nil {
 			return
 		}
+		c.flushDue = false
 	}
 	if len(list) == 0 || s.MergePending(now) {
 		return
@@ -110,9 +114,6 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 	if _, ok := p.Log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
 		return false
 	}
-	if p.Log.HasRemote() && (g.cfg.Bucket == nil || g.cfg.Bucket.Outage() != nil) { // flushes would wait for the step
-		return false
-	}
 	if lag := settings.MinLag; lag > 0 {
 		young := now - lag.Milliseconds() + 1
 		stamped, _, err := p.Log.TimeOffset(young)
@@ -129,8 +130,17 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		policy.Limit = min(policy.Limit, owned)
 	})
 	due, ok := p.Log.NextCompaction(policy)
-	free := g.disk.freeBytes.Load()
-	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.snapshots.ClaimMerge(g.clock.mono()) {
+	if run, in, remote := p.Log.FirstRemote(); ok && remote && run.Base < due.Limit {
+		// The step must not read remote records. It waits until the local ones have doubled, so that
+		// they are not rewritten after each run that is read back.
+		policy.Limit = run.Base
+		policy.DirtyRatio = max(policy.DirtyRatio, 0.5)
+		policy.Overdue = -1
+		if due, ok = p.Log.NextCompaction(policy); !ok {
+			return c.readBack(ctx, run, in)
+		}
+	}
+	if !ok || !c.hasRoom(due.Bytes) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
 	var applied <-chan fsm.CommandResult
@@ -147,6 +157,12 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		c.next++
 	}
 	return true
+}
+
+// hasRoom reports whether a step may write that many bytes.
+func (c *compactor) hasRoom(bytes int64) bool {
+	free := c.g.disk.freeBytes.Load()
+	return bytes <= max(free-c.g.disk.floor, free/4)
 }
 
 // proposeCompaction proposes a step unless the settings or the owner groups changed after it

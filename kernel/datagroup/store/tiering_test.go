@@ -604,7 +604,7 @@ func TestCompactionReadsRemoteRecordsBack(t *testing.T) {
 
 // tieredCluster starts three replicas with one object store. Replica i keeps its local copies
 // while keep[i] is set.
-func tieredCluster(t *testing.T) (c *cluster, store *objectstoretest.Memory, keep *[3]atomic.Bool) {
+func tieredCluster(t *testing.T, configure ...func(*Config)) (c *cluster, store *objectstoretest.Memory, keep *[3]atomic.Bool) {
 	slow.Skip(t)
 	t.Parallel()
 	store = objectstoretest.NewMemory()
@@ -617,6 +617,9 @@ func tieredCluster(t *testing.T) (c *cluster, store *objectstoretest.Memory, kee
 				return kernel.TopicConfig{"local.retention.ms": "-1"}
 			}
 			return nil
+		}
+		for _, change := range configure {
+			change(cfg)
 		}
 	})
 	t.Cleanup(c.close)

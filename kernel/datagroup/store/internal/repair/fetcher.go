@@ -42,8 +42,9 @@ type Fetcher struct {
 	// HasBucket means that missing segments which are remote need not be fetched.
 	HasBucket bool
 
-	fetching sync.Mutex  // held during a download
-	behind   atomic.Bool // see Rebase
+	fetching sync.Mutex    // held during a download
+	behind   atomic.Bool   // see Rebase
+	input    atomic.Uint64 // see NeedInput
 
 	mu          sync.Mutex
 	install     func(io.Reader) error // installs a peer's checkpoint; nil until set
@@ -101,6 +102,13 @@ func (p *Fetcher) Step(ctx context.Context) error {
 		}
 		if err := p.fetch(ctx, missing.ID); err != nil {
 			errs = append(errs, err)
+		}
+	}
+	if id := p.input.Load(); id != 0 {
+		if err := p.fetch(ctx, id); err != nil {
+			errs = append(errs, err)
+		} else {
+			p.input.CompareAndSwap(id, 0)
 		}
 	}
 	if p.stuck() {
@@ -162,6 +170,21 @@ func (p *Fetcher) Fetch(ctx context.Context, id uint64) error {
 		return fs.ErrNotExist
 	}
 	return p.fetch(ctx, id)
+}
+
+// NeedInput schedules the fetch of an evicted segment that a compaction cannot read from the object
+// store. It replaces the previous request; 0 only cancels that.
+func (p *Fetcher) NeedInput(id uint64) {
+	if p.input.Swap(id) != id && id != 0 {
+		p.Notify()
+	}
+}
+
+// Exclusively calls download while the Fetcher downloads nothing, because both may write the same file.
+func (p *Fetcher) Exclusively(download func() error) error {
+	p.fetching.Lock()
+	defer p.fetching.Unlock()
+	return download()
 }
 
 // fetch downloads one segment and adds it to the log.

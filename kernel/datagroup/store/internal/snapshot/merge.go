@@ -34,7 +34,7 @@ func (w *Writer) merge(j *Job) (more bool, err error) {
 	case err == nil:
 		err = w.Machine.Log().Install(j.plan)
 	case !w.Alone() && log.AsPending(err) != nil: // retried, because all replicas must compact identically
-		w.checkDeleted(log.AsPending(err))
+		w.askPeers(log.AsPending(err))
 	case !w.Alone() && w.awaited(err):
 		w.Machine.Unlock()
 		return false, nil // the fetcher wakes the Writer
@@ -58,6 +58,7 @@ func (w *Writer) merge(j *Job) (more bool, err error) {
 
 // finish ends a merge, and reports whether there is more to do.
 func (w *Writer) finish(j *Job) (more bool) {
+	w.Fetcher.NeedInput(0)
 	j.plan.Release()
 	more = w.pop(j)
 	w.merging.Store(0)
@@ -99,11 +100,15 @@ func (w *Writer) awaited(err error) bool {
 	return w.Fetcher.Repair(err)
 }
 
-// checkDeleted asks for a peer's checkpoint if this replica is so far behind that the input of a
-// compaction has been deleted from the object store.
-func (w *Writer) checkDeleted(input *log.PendingError) {
+// askPeers asks for the input of a compaction that the object store does not serve. The leader that
+// proposed it has a copy. If this replica is so far behind that the object has been deleted, it asks
+// for a peer's checkpoint instead.
+func (w *Writer) askPeers(input *log.PendingError) {
 	if _, remote := w.Machine.Log().RemoteSegment(input.Segment); !remote && errors.Is(input.Err, objectstore.ErrNotFound) {
+		w.Fetcher.NeedInput(0)
 		w.Fetcher.Rebase()
+	} else if input.Err != nil {
+		w.Fetcher.NeedInput(input.Segment)
 	}
 }
 

@@ -292,6 +292,7 @@ func (w *Writer) Reset(manifest *log.Manifest) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.queue, w.kept = nil, []Files{{manifest, w.Keys.Chain}}
+	w.Fetcher.NeedInput(0)
 	w.waiting.Store(0)
 	w.merging.Store(0)
 }
