@@ -23,8 +23,8 @@ type amqpConn struct {
 	user   string
 }
 
-// dialAMQP connects and calls setUp, both within ctx.
-func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, setUp func(*amqpConn) error) error {
+// dialAMQP connects and calls setUp, both within ctx. buffer is nil for a target.
+func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefetch, setUp func(*amqpConn) error) error {
 	secure, err := tlsConfig(u)
 	if err != nil {
 		return err
@@ -33,10 +33,11 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, setUp func(*am
 	if err != nil {
 		return errors.New("invalid AMQP URI") // err may quote it
 	}
-	c := &amqpConn{user: uri.Username}
-	if c.socket, err = new(net.Dialer).DialContext(ctx, "tcp", hostPort(u, "5672", "5671")); err != nil {
+	socket, err := new(net.Dialer).DialContext(ctx, "tcp", hostPort(u, "5672", "5671"))
+	if err != nil {
 		return err
 	}
+	c := &amqpConn{user: uri.Username, socket: buffer.limit(socket, func() {})}
 	defer c.interruptAfter(ctx)()
 	config := amqp091.Config{
 		Heartbeat: heartbeat, TLSClientConfig: secure, Properties: amqp091.NewConnectionProperties(),

@@ -31,12 +31,13 @@ type amqpSource struct {
 	stream  bool
 	alone   bool
 
-	buffer  chan *shovel.Message // has room for the prefetch
-	closing chan struct{}        // closed by Close
-	lost    chan struct{}        // closed when the deliveries have ended
-	reason  error                // set before lost is closed
-	asking  chan struct{}        // holds a value while the queue's length is requested
+	buffer *prefetch
+	lost   chan struct{} // closed when the deliveries have ended
+	reason error         // set before lost is closed
+	asking chan struct{} // holds a value while the queue's length is requested
 
+	initial   atomic.Int64 // the length of the queue before the subscription; 0 after the first Receive
+	ready     atomic.Int64 // the last known length of the queue, less the deliveries since
 	unsettled atomic.Int64
 	lastSeen  atomic.Int64 // time of the subscription or the latest delivery, in Unix nanoseconds
 }
@@ -52,10 +53,10 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 		arguments[headerStreamOffset] = next
 	}
 	s := &amqpSource{
-		queue: e.Queue, stream: e.Stream, buffer: make(chan *shovel.Message, spec.PrefetchCount()),
-		closing: make(chan struct{}), lost: make(chan struct{}), asking: make(chan struct{}, 1),
+		queue: e.Queue, stream: e.Stream, buffer: newPrefetch(spec.PrefetchCount()),
+		lost: make(chan struct{}), asking: make(chan struct{}, 1),
 	}
-	err = dialAMQP(ctx, spec, u, func(c *amqpConn) (err error) {
+	err = dialAMQP(ctx, spec, u, s.buffer, func(c *amqpConn) (err error) {
 		s.conn = c
 		if s.channel, err = c.Channel(); err != nil {
 			return err
@@ -114,6 +115,8 @@ func (s *amqpSource) awaitNoConsumers(ctx context.Context, wait bool) (bool, err
 			return false, err
 		}
 		if queue.Consumers == 0 || !wait || time.Now().After(deadline) {
+			s.initial.Store(int64(queue.Messages))
+			s.ready.Store(int64(queue.Messages))
 			return queue.Consumers == 0, nil
 		}
 		select {
@@ -132,10 +135,10 @@ func (s *amqpSource) convert(deliveries <-chan amqp091.Delivery, closed <-chan *
 	for d := range deliveries {
 		s.unsettled.Add(1)
 		s.lastSeen.Store(time.Now().UnixNano())
-		select {
-		case s.buffer <- s.message(&d):
-		case <-s.closing:
+		if !s.stream {
+			s.ready.Add(-1)
 		}
+		s.buffer.add(s.message(&d), 0)
 	}
 	s.reason = cmp.Or(closeReason(closed), errors.New("the broker has cancelled the consumer"))
 	close(s.lost)
@@ -163,7 +166,8 @@ func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
 
 // Receive implements shovel.Source.
 func (s *amqpSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
-	return receive(ctx, s.buffer, s.lost, func() error { return s.reason })
+	s.initial.Store(0)
+	return s.buffer.receive(ctx, s.lost, func() error { return s.reason })
 }
 
 // Settle implements shovel.Source.
@@ -174,16 +178,20 @@ func (s *amqpSource) Settle(ctx context.Context, batch []*shovel.Message) error 
 }
 
 // Lag implements shovel.Source. A message in transit is in neither count, so the result may be
-// too low for a moment.
+// too low for a moment, but not before the first Receive, when it bounds a shovel.
 func (s *amqpSource) Lag(ctx context.Context) (int64, error) {
 	ready, err := s.length(ctx)
-	return ready + s.unsettled.Load(), err
+	return max(ready+s.unsettled.Load(), s.initial.Load()), err
 }
 
-// length asks the broker for the number of ready messages.
+// length asks the broker for the number of ready messages. While the buffer is full no answer can
+// arrive, so it returns an estimate, which lacks the messages published since the last one.
 func (s *amqpSource) length(ctx context.Context) (int64, error) {
+	full := s.buffer.full()
 	select {
 	case s.asking <- struct{}{}:
+	case <-full:
+		return max(s.ready.Load(), 0), nil
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -193,12 +201,17 @@ func (s *amqpSource) length(ctx context.Context) (int64, error) {
 		defer func() { <-s.asking }()
 		answered <- s.conn.withChannel(func(ch *amqp091.Channel) (err error) {
 			queue, err = ch.QueueDeclarePassive(s.queue, true, false, false, false, nil)
+			if err == nil {
+				s.ready.Store(int64(queue.Messages))
+			}
 			return err
 		})
 	}()
 	select {
 	case err := <-answered:
 		return int64(queue.Messages), err
+	case <-full:
+		return max(s.ready.Load(), 0), nil
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -206,7 +219,7 @@ func (s *amqpSource) length(ctx context.Context) (int64, error) {
 
 // Close implements shovel.Source.
 func (s *amqpSource) Close() {
-	close(s.closing)
+	s.buffer.stop()
 	s.conn.Close()
 	<-s.lost
 }

@@ -30,7 +30,7 @@ const maxUnconfirmed = 512
 
 func openAMQPTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &amqpTarget{closed: make(chan *amqp091.Error, 1), returned: make(chan amqp091.Return, maxUnconfirmed)}
-	return t, dialAMQP(ctx, spec, u, func(c *amqpConn) (err error) {
+	return t, dialAMQP(ctx, spec, u, nil, func(c *amqpConn) (err error) {
 		t.conn = c
 		if spec.Target.Queue != "" {
 			if err := c.ensureQueue(&spec.Target); err != nil {

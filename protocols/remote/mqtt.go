@@ -49,8 +49,8 @@ func (c *mqttConn) fail(reason error) {
 	})
 }
 
-// dial connects. It completes config and connect.
-func (c *mqttConn) dial(ctx context.Context, u *url.URL, config paho.ClientConfig, connect *paho.Connect) error {
+// dial connects. It completes config and connect. buffer is nil for a target.
+func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, config paho.ClientConfig, connect *paho.Connect) error {
 	secure, err := tlsConfig(u)
 	if err != nil {
 		return err
@@ -64,6 +64,8 @@ func (c *mqttConn) dial(ctx context.Context, u *url.URL, config paho.ClientConfi
 	if err != nil {
 		return err
 	}
+	config.PingHandler = paho.NewDefaultPinger()
+	socket = buffer.limit(socket, config.PingHandler.PingResp) // a PINGRESP cannot be read during a pause
 	c.socket, c.session = packets.NewThreadSafeConn(socket), state.NewInMemory()
 	c.lost = make(chan struct{})
 	config.Conn, config.Session = c.socket, c.session
@@ -104,19 +106,19 @@ func (c *mqttConn) Close() {
 type mqttSource struct {
 	mqttConn
 	filter string
-	buffer chan *shovel.Message
+	buffer *prefetch
 	acked  time.Time // of the latest acknowledgement
 }
 
 func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Source, error) {
-	s := &mqttSource{filter: spec.Source.Topic, buffer: make(chan *shovel.Message, spec.PrefetchCount())}
+	s := &mqttSource{filter: spec.Source.Topic, buffer: newPrefetch(spec.PrefetchCount())}
 	config := paho.ClientConfig{
 		EnableManualAcknowledgment: true, SendAcksInterval: ackInterval, OnPublishReceived: []func(paho.PublishReceived) (bool, error){s.arrive},
 	}
 	connect := &paho.Connect{ClientID: clientName(spec, "In"), Properties: &paho.ConnectProperties{
 		SessionExpiryInterval: new(uint32(subscriptionExpiry / time.Second)), ReceiveMaximum: new(uint16(spec.PrefetchCount())), RequestProblemInfo: true,
 	}}
-	if err := s.dial(ctx, u, config, connect); err != nil {
+	if err := s.dial(ctx, u, s.buffer, config, connect); err != nil {
 		return nil, err
 	}
 	// The SUBACK may follow more messages of the session than the buffer holds.
@@ -139,7 +141,7 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 // subscribeWait is how long a source waits for its SUBACK before it reads.
 const subscribeWait = time.Second
 
-// arrive buffers a message. It blocks the client while the buffer is full, which only QoS 0 causes.
+// arrive buffers a message. The client keeps the packet until it is acknowledged.
 func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 	p := received.Packet
 	properties := p.Packet().Properties.Pack(packets.PUBLISH)
@@ -153,16 +155,13 @@ func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 		m.View, err = shovel.NewView(record, true)
 	}
 	m.Invalid = err
-	select {
-	case s.buffer <- m:
-	case <-s.lost:
-	}
+	s.buffer.add(m, len(p.Payload)+len(properties))
 	return true, nil
 }
 
 // Receive implements shovel.Source.
 func (s *mqttSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
-	return receive(ctx, s.buffer, s.lost, func() error { return s.reason })
+	return s.buffer.receive(ctx, s.lost, func() error { return s.reason })
 }
 
 // Settle implements shovel.Source.
@@ -193,7 +192,7 @@ type mqttTarget struct {
 
 func openMQTTTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &mqttTarget{mandatory: spec.Consumes()}
-	if err := t.dial(ctx, u, paho.ClientConfig{}, &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true}); err != nil {
+	if err := t.dial(ctx, u, nil, paho.ClientConfig{}, &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true}); err != nil {
 		return nil, err
 	}
 	if t.limits != nil && t.limits.MaximumQoS != nil && *t.limits.MaximumQoS < bridgeQoS {

@@ -162,30 +162,3 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 	}
 	return config, nil
 }
-
-// receive implements shovel.Source.Receive for messages that a client's goroutine buffers. lost is
-// closed with the connection, and reason then says why.
-func receive(ctx context.Context, buffer <-chan *shovel.Message, lost <-chan struct{}, reason func() error) ([]*shovel.Message, error) {
-	var batch []*shovel.Message
-	select {
-	case m := <-buffer:
-		batch = append(batch, m)
-	case <-lost:
-		return nil, reason()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	select {
-	case <-lost: // the broker delivers them again
-		return nil, reason()
-	default:
-	}
-	for size := 0; len(buffer) > 0 && len(batch) < shovel.MaxBatch && size < shovel.MaxBatchBytes; {
-		m := <-buffer
-		batch = append(batch, m)
-		if m.View != nil {
-			size += m.View.Size
-		}
-	}
-	return batch, nil
-}
