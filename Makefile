@@ -17,8 +17,11 @@ JOBS ?= 4
 # -count=1 because go test's result cache does not notice changes to $(BIN).
 GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt \
 	$(GO) test -json -count=1 -p $(JOBS)
-# The longest-running packages start first.
-PACKAGES ?= ./kernel/datagroup/store ./kernel/topology ./kernel/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
+# The longest-running packages start first. PACKAGES selects others.
+ALL_PACKAGES := ./kernel/datagroup/store ./kernel/topology ./kernel/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
+# Nearly all tests of these packages are slow, so `make test` does not compile them.
+SLOW_PACKAGES := /integration/(bench|cluster|crash|differential|faults|guides|harness|monitoring|pressure|roundtrip|soak|tiered|tokens)$$
+FAST_PACKAGES = $$($(GO) list $(ALL_PACKAGES) | grep -Ev '$(SLOW_PACKAGES)')
 RACE_PACKAGES ?= ./kernel/broker ./kernel/topology ./kernel/consume ./kernel/consumergroup ./kernel/publish ./kernel/retained ./kernel/status ./kernel/users ./kernel/node/datadir ./kernel/auth ./metasvc/rpc ./kernel/session ./sharegroup/... ./storage/... ./protocols/...
 
 .PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
@@ -33,10 +36,10 @@ demo: build ## publish over MQTT, consume over AMQP, replay over Kafka; then all
 	$(GO) run ./integration/demo -bin $(BIN) $(ARGS)
 
 test: build ## the fast tests, with Go clients against the real binary; needs only Go
-	$(GOTEST) -short -timeout 15m $(PACKAGES)
+	$(GOTEST) -short -timeout 15m $(or $(PACKAGES),$(FAST_PACKAGES))
 
 test-full: build clients ## the fast and the slow tests: clusters, crashes, Python, Node.js and C clients
-	$(GOTEST) -timeout 25m $(PACKAGES)
+	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
 
 .PHONY: generate
 generate: ## regenerate the protobuf and gRPC code from the .proto files
@@ -115,7 +118,7 @@ simulate: ## simulate SEEDS cluster histories (default 200000) and STREAMS strea
 	TRIVIUM_HISTORIES=$(or $(STREAMS),1000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 3h -v ./integration/cluster/... ./integration/harness
+	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
 
 .PHONY: test-tiered
