@@ -25,7 +25,8 @@ func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 		return peer
 	}
 	if f.Header == "" {
-		if isLoopback(peer) && (header.Get("X-Forwarded-For") != "" || header.Get("Forwarded") != "") {
+		// Any line counts, because a proxy may add its own after an empty one from the client.
+		if isLoopback(peer) && len(header.Values("X-Forwarded-For"))+len(header.Values("Forwarded")) > 0 {
 			return unknownClient()
 		}
 		return peer

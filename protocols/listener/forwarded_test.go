@@ -34,3 +34,13 @@ func TestForwardedClient(t *testing.T) {
 		}
 	}
 }
+
+func TestEmptyHeaderLineDoesNotMakeTheClientOfALocalProxyLocal(t *testing.T) {
+	f := Forwarding{Trusted: loopback}
+	proxy := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9}
+	for name, added := range map[string]string{"X-Forwarded-For": "192.0.2.1", "Forwarded": "for=192.0.2.1"} {
+		if got := f.Client(proxy, http.Header{name: {"", added}}); isLoopback(got) {
+			t.Errorf("%s: got client %v, want an address that is not local", name, got)
+		}
+	}
+}
