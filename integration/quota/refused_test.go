@@ -81,3 +81,16 @@ func TestPublishesWithoutPermissionAreSlowed(t *testing.T) {
 		t.Errorf("two refused publishes took %v, want at least %v", got, want)
 	}
 }
+
+// Otherwise a client could gain the permission before it commits, and its tenant would not be charged.
+func TestPublishWithoutPermissionIsRefusedBeforeTheCommit(t *testing.T) {
+	conn, _ := newTenant(t, shared, object{"max-byte-rate": 10_000}).newReader().amqp()
+	ch, err := conn.Channel()
+	harness.Must(t, err)
+	harness.Must(t, ch.Tx())
+	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
+	harness.Must(t, ch.Publish("amq.topic", "q", false, false, amqp.Publishing{Body: []byte("x")}))
+	if got := harness.Receive(t, closed); got == nil || got.Code != amqp.AccessRefused {
+		t.Errorf("the channel ended with %v, want code %d", got, amqp.AccessRefused)
+	}
+}

@@ -1,8 +1,10 @@
 package amqp
 
 import (
+	"strings"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -25,16 +27,46 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, size int) (admitt
 	if err := c.awaitHeld(0); err != nil { // a transaction follows the held publishes
 		return false, err
 	}
-	c.throttle.SetRefused(!ch.pub.MayPublish(m.Exchange, m.RoutingKey))
+	if !ch.pub.MayPublish(m.Exchange, m.RoutingKey) {
+		c.throttle.SetRefused(true)
+		if !c.awaitTurn(ch, size) || ch.closing {
+			return false, nil
+		}
+		if err := ch.refuseEarly(m); err != nil {
+			return false, err
+		}
+	}
+	c.throttle.SetRefused(false)
+	return c.awaitTurn(ch, size), nil
+}
+
+// awaitTurn waits until a publish may proceed. It reports false if the publish must be held instead.
+func (c *conn) awaitTurn(ch *channel, size int) bool {
 	for {
 		pause := c.throttle.Delay(1, size)
 		if pause == 0 {
-			return true, nil
+			return true
 		}
 		if ch.tx == nil && c.holdsDeliveries() || !c.sleep(pause) {
-			return false, nil
+			return false
 		}
 	}
+}
+
+// refuseEarly returns the exception for a publish that lacks a permission, or nil if it has that by
+// now. The tenant has not been charged, so the refusal cannot wait for the body or for tx.commit: the
+// client could gain the permission first, for example with a new token.
+func (ch *channel) refuseEarly(m *wire.BasicPublish) error {
+	c := ch.c
+	to := kernel.Destination{Exchange: strings.Clone(m.Exchange), Key: strings.Clone(m.RoutingKey)}
+	err := c.client.CheckDestinations([]kernel.Destination{to})
+	if kernel.CodeOf(err) != kernel.CodeAccessRefused {
+		return nil
+	}
+	if ch.confirms == nil && ch.tx == nil {
+		c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Exchange: to.Exchange, Topic: to.Key, Err: err})
+	}
+	return ch.content.abort(asException(c.kernelException(err)))
 }
 
 // sleep stops reading for at most d. It reports false if the connection is ending.
