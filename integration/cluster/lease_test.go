@@ -17,21 +17,30 @@ import (
 
 const directReplyTo = "amq.rabbitmq.reply-to"
 
+// longHeartbeat makes a lease that leaves room for a slow machine.
+const longHeartbeat = 1500 * time.Millisecond
+
+// startWithDrainedNode starts three nodes, of which the third leads nothing.
+func startWithDrainedNode(t *testing.T) *harness.Cluster {
+	t.Helper()
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--cluster-heartbeat", longHeartbeat.String()}})
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	harness.Must(t, c.Nodes[2].Drain())
+	harness.Wait(t, recoveryTimeout, "the node is drained", func() bool {
+		s, err := c.Nodes[0].Status()
+		return err == nil && drained(s, c.Nodes[2])
+	})
+	return c
+}
+
 // A node that leads nothing and fails delays a change on another node by one lease, and a
 // redeclaration or a direct reply not at all. After a pause it misses nothing that was created
 // meanwhile, and its clients notice only the delay.
 func TestFailedNodeDelaysOthersByOneLease(t *testing.T) {
 	slow.Skip(t)
-	const heartbeat = 1500 * time.Millisecond // a long lease leaves room for a slow machine
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--cluster-heartbeat", heartbeat.String()}})
-	harness.Must(t, c.WaitHealthy(recoveryTimeout))
-	survivor, victim := c.Nodes[0], c.Nodes[2]
-	harness.Must(t, victim.Drain())
-	harness.Wait(t, recoveryTimeout, "the node is drained", func() bool {
-		s, err := survivor.Status()
-		return err == nil && drained(s, victim)
-	})
-	lease := controller.LeaseFor(heartbeat)
+	c := startWithDrainedNode(t)
+	victim := c.Nodes[2]
+	lease := controller.LeaseFor(longHeartbeat)
 
 	conn, ch := victim.DialAMQP(t)
 	blocked := conn.NotifyBlocked(make(chan amqp.Blocking, 4))
@@ -60,6 +69,69 @@ func TestFailedNodeDelaysOthersByOneLease(t *testing.T) {
 	}
 
 	checkDelays(t, c, lease, "killed", victim.Kill)
+}
+
+// A node that continues after a pause has not yet applied what was declared meanwhile. It must
+// not answer the requests in its sockets as if those objects were missing.
+func TestLaggingNodeFindsNewQueuesAndExchanges(t *testing.T) {
+	slow.Skip(t)
+	c := startWithDrainedNode(t)
+	survivor, victim := c.Nodes[0], c.Nodes[2]
+	requests := map[string]func(*amqp.Channel) error{
+		"passive queue.declare": func(ch *amqp.Channel) error {
+			_, err := ch.QueueDeclarePassive("kept", true, false, false, false, nil)
+			return err
+		},
+		"passive exchange.declare": func(ch *amqp.Channel) error {
+			return ch.ExchangeDeclarePassive("kept", "fanout", true, false, false, false, nil)
+		},
+		"basic.consume": func(ch *amqp.Channel) error {
+			_, err := ch.Consume("kept", "", false, false, false, false, nil)
+			return err
+		},
+		"basic.get": func(ch *amqp.Channel) error {
+			_, _, err := ch.Get("kept", true)
+			return err
+		},
+		"queue.purge": func(ch *amqp.Channel) error {
+			_, err := ch.QueuePurge("kept", false)
+			return err
+		},
+		"queue.delete": func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete("deleted", false, false, false)
+			return err
+		},
+	}
+	channels := map[string]*amqp.Channel{}
+	for name := range requests {
+		_, channels[name] = victim.DialAMQP(t)
+	}
+	_, ch := survivor.DialAMQP(t)
+	declare := func(queue string) {
+		_, err := ch.QueueDeclare(queue, true, false, false, false, nil)
+		harness.Must(t, err)
+	}
+
+	harness.Must(t, victim.Pause())
+	declare("kept")
+	declare("deleted")
+	harness.Must(t, ch.ExchangeDeclare("kept", "fanout", true, false, false, false, nil))
+	var wg sync.WaitGroup
+	for name, request := range requests {
+		wg.Go(func() {
+			if err := request(channels[name]); err != nil {
+				t.Errorf("%s on the paused node: got %v, want success", name, err)
+			}
+		})
+	}
+	declare("later") // the requests reach the sockets meanwhile
+	if err := victim.Continue(); err != nil {
+		t.Error(err)
+	}
+	wg.Wait()
+	if _, err := ch.QueueDeclarePassive("deleted", true, false, false, false, nil); !answered(err, amqp.NotFound) {
+		t.Errorf("passive declaration of the deleted queue: got %v, want 404", err)
+	}
 }
 
 // checkDelays lets the third node fail and times the clients of the first. They bind the key name

@@ -99,6 +99,21 @@ func (ch *change) topic(name string) (*kernel.Topic, bool) {
 	return ch.state.Topic(ch.tenant.Name(), kernel.Plain, name)
 }
 
+// confirmMissing runs lookup, which reports whether this node's catalog has an object. A node
+// without a lease may lack an object that another client has declared, so it repeats a lookup
+// that found nothing once it has a lease. The error is CodeUnavailable.
+func (s *Service) confirmMissing(ctx context.Context, lookup func() bool) error {
+	current := s.cfg.Controller.HasLease()
+	if lookup() || current {
+		return nil
+	}
+	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
+		return err
+	}
+	lookup()
+	return nil
+}
+
 // errClosed means that a share group or topic was deleted, or closed for deletion, after the
 // request looked it up.
 var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted")
@@ -164,6 +179,15 @@ func findGroup(s *catalog.State, addr kernel.ShareGroupAddress) (g shareGroup, o
 	g.topic, g.ShareGroup = metacache.Lookup(s, addr)
 	g.revision = s.Revision()
 	return g, g.ShareGroup != nil
+}
+
+// currentGroup is findGroup on this node's catalog; see confirmMissing.
+func (s *Service) currentGroup(ctx context.Context, addr kernel.ShareGroupAddress) (g shareGroup, ok bool, err error) {
+	err = s.confirmMissing(ctx, func() bool {
+		g, ok = findGroup(s.view.State(), addr)
+		return ok
+	})
+	return g, ok, err
 }
 
 // ref names the group in a request to its leader.

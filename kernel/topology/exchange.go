@@ -82,7 +82,7 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 }
 
 // Exchange returns an exchange on which the user has any permission. Errors:
-// CodeNotFound, CodeAccessRefused.
+// CodeNotFound, CodeAccessRefused, CodeUnavailable.
 func (c *Client) Exchange(name string) (kernel.Exchange, error) {
 	if err := c.AllowAny(KindExchange, name); err != nil {
 		return kernel.Exchange{}, err
@@ -90,11 +90,18 @@ func (c *Client) Exchange(name string) (kernel.Exchange, error) {
 	if name == kernel.ExchangeDefault {
 		return kernel.Exchange{Tenant: c.tenant.Name(), Type: kernel.Direct, Durable: true}, nil
 	}
-	x, _, ok := c.tenant.Table().Exchange(name)
-	if !ok {
-		return x, NoExchange(c.tenant.Name(), name)
+	var x kernel.Exchange
+	var found bool
+	err := c.call(func(ctx context.Context) error {
+		return c.s.confirmMissing(ctx, func() bool {
+			x, _, found = c.tenant.Table().Exchange(name)
+			return found
+		})
+	})
+	if err == nil && !found {
+		err = NoExchange(c.tenant.Name(), name)
 	}
-	return x, nil
+	return x, err
 }
 
 // DeleteExchange deletes an exchange with the bindings from and to it. A missing exchange is not

@@ -61,7 +61,7 @@ func (c *Client) prepareJoin(ctx context.Context, spec JoinSpec) (shareGroup, er
 		return c.openShareGroup(ctx, *spec.Kafka, true)
 	}
 	addr := spec.Address
-	g, err := c.group(addr.Topic, addr)
+	g, err := c.group(ctx, addr.Topic, addr)
 	if err := checkShareable(g.topic); err != nil {
 		return g, err
 	}
@@ -89,6 +89,6 @@ func (c *Client) prepareJoin(ctx context.Context, spec JoinSpec) (shareGroup, er
 	if err != nil {
 		return g, err
 	}
-	g, err = c.group(addr.Topic, addr)
+	g, err = c.group(ctx, addr.Topic, addr)
 	return g, closedIfMissing(err)
 }

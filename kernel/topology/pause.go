@@ -18,7 +18,7 @@ func (c *Client) PauseQueue(name string, paused bool) error {
 		return err
 	}
 	return c.call(func(ctx context.Context) error {
-		g, err := c.group(name, addr)
+		g, err := c.group(ctx, name, addr)
 		if err != nil {
 			return err
 		}

@@ -43,9 +43,13 @@ func (c *Client) TopicOf(addr kernel.ShareGroupAddress) (*routing.Topic, error) 
 	return t, c.checkOwner(t.Topic)
 }
 
-// group returns the share group that a client named. Errors: CodeNotFound, CodeLocked.
-func (c *Client) group(name string, addr kernel.ShareGroupAddress) (shareGroup, error) {
-	g, ok := findGroup(c.s.view.State(), addr)
+// group returns the share group that a client named. Errors: CodeNotFound, CodeLocked,
+// CodeUnavailable.
+func (c *Client) group(ctx context.Context, name string, addr kernel.ShareGroupAddress) (shareGroup, error) {
+	g, ok, err := c.s.currentGroup(ctx, addr)
+	if err != nil {
+		return g, err
+	}
 	if g.topic == nil || c.tenant.Dropped() {
 		return g, NoQueue(addr.Tenant, addr.Topic)
 	}
@@ -56,7 +60,7 @@ func (c *Client) group(name string, addr kernel.ShareGroupAddress) (shareGroup, 
 }
 
 // Queue returns the state of a queue or share address on which the user has any permission.
-// Errors: CodeNotFound, CodeLocked, CodeAccessRefused.
+// Errors: CodeNotFound, CodeLocked, CodeAccessRefused, CodeUnavailable.
 func (c *Client) Queue(name string) (info QueueInfo, err error) {
 	if err := c.AllowAny(KindQueue, name); err != nil {
 		return info, err
@@ -73,7 +77,7 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 
 // queueInfo returns the state of a queue for a declare, which restarts x-expires.
 func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGroupAddress) (QueueInfo, error) {
-	g, err := c.group(name, addr)
+	g, err := c.group(ctx, name, addr)
 	if err != nil {
 		return QueueInfo{}, err
 	}
@@ -93,7 +97,10 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 		return 0, err
 	}
 	err = c.call(func(ctx context.Context) error {
-		g, ok := findGroup(c.s.view.State(), addr)
+		g, ok, err := c.s.currentGroup(ctx, addr)
+		if err != nil {
+			return err
+		}
 		if !ok {
 			return c.s.update(ctx, c.tenant, func(*change) error { return nil }) // another client may be deleting it
 		}
@@ -145,7 +152,7 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 		if err = cmp.Or(err, c.AllowGroup(addr)); err != nil {
 			return err
 		}
-		g, err := c.group(name, addr)
+		g, err := c.group(ctx, name, addr)
 		if err != nil {
 			return err
 		}
