@@ -86,7 +86,7 @@ func disconnectError(body []byte) error {
 			return errGone
 		}
 	}
-	return fmt.Errorf("DISCONNECT % x", body)
+	return fmt.Errorf("unexpected DISCONNECT %q", body)
 }
 
 // endpoint holds client state that survives reconnects.

@@ -243,7 +243,8 @@ type fakeSession struct {
 	subscribers map[string]*fakeConsumer
 	numbers     []string // filters in the inbox, by number - 1
 	inbox       *fakeConsumer
-	calls       int // of Subscribe and Unsubscribe
+	calls       int   // of Subscribe and Unsubscribe
+	releaseErr  error // the outcome of Release
 }
 
 func (s *fakeSession) Resume() session.Resumed {
@@ -358,8 +359,9 @@ func (s *fakeSession) Release(ids []uint16, done func([]uint16, error)) {
 		}
 		delete(s.ids, n)
 	}
+	err := s.releaseErr
 	s.mu.Unlock()
-	done(unknown, nil)
+	done(unknown, err)
 }
 
 func (s *fakeSession) CompleteQoS2(id kernel.QoS2ID) {

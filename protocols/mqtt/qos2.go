@@ -39,7 +39,7 @@ func (c *conn) flushPubrels() {
 // completed sends the PUBCOMPs of a batch. A kernel goroutine may call it.
 func (c *conn) completed(ids, unknown []uint16, err error) {
 	if err != nil {
-		c.end(publishReason(err), "failed to release a QoS 2 packet ID", err)
+		c.end(commitReason(err), "failed to release a QoS 2 packet ID", err)
 		return
 	}
 	c.acks.completed(ids)
@@ -176,7 +176,7 @@ func (c *conn) bound(owns func(*subscriber) bool, ids []uint16, err error) {
 	s.sendBound()
 	s.unlock()
 	if fatal {
-		c.end(reasonOf(err), "failed to persist the packet ID of a QoS 2 delivery", err)
+		c.end(commitReason(err), "failed to persist the packet ID of a QoS 2 delivery", err)
 	}
 }
 
@@ -190,7 +190,7 @@ func (c *conn) received(ids []uint16, err error) {
 	}
 	if err != nil && slices.ContainsFunc(ids, subscribed) { // the state of a removed subscription may be gone
 		s.mu.Unlock()
-		c.end(reasonOf(err), "failed to settle a QoS 2 delivery", err)
+		c.end(commitReason(err), "failed to settle a QoS 2 delivery", err)
 		return
 	}
 	defer s.unlock()

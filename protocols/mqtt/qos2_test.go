@@ -263,6 +263,56 @@ func TestQoS2Sender(t *testing.T) {
 	p.wantPublish("none", 0, 0, false)
 }
 
+// TestLeaderChangeDuringQoS2CommitIsNotAnExceededQuota checks the DISCONNECT after each commit
+// of QoS 2 state that can fail.
+func TestLeaderChangeDuringQoS2CommitIsNotAnExceededQuota(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		cause kernel.Code
+		want  wire.Code
+	}{
+		{"no leader", kernel.CodeUnavailable, wire.UnspecifiedError},
+		{"unknown outcome", kernel.CodeUnknown, wire.UnspecifiedError},
+		{"alarm", kernel.CodePressure, wire.QuotaExceeded},
+	} {
+		err := kernel.Errorf(c.cause, "", "", "the commit failed")
+		deliver := func(t *testing.T) (*peer, *fakeConsumer) {
+			r := newRig(t, Limits{})
+			p := r.durable("a", 1)
+			p.subscribe(wire.Filter{Name: "t", QoS: 2})
+			m := r.consumer("a", "t")
+			m.wait(t, "credit is given", func() bool { return m.credit == 1 })
+			m.deliver(t, 10, false, recs(1, "mq.qos", "2")...)
+			m.wait(t, "the record is being bound", func() bool { return len(m.acts) == 1 })
+			return p, m
+		}
+		t.Run(c.name+" before PUBLISH", func(t *testing.T) {
+			p, m := deliver(t)
+			m.subscriber.Bound([]uint16{1}, err)
+			p.wantEnd(c.want)
+		})
+		t.Run(c.name+" before PUBREL", func(t *testing.T) {
+			p, m := deliver(t)
+			m.commit(t, 1)
+			p.wantPublish("0", 2, 1, false)
+			p.ack(wire.Pubrec, 1, wire.Success)
+			m.wait(t, "the record is being settled", func() bool { return len(m.acts) == 1 })
+			m.subscriber.Received([]uint16{1}, err)
+			p.wantEnd(c.want)
+		})
+		t.Run(c.name+" before PUBCOMP", func(t *testing.T) {
+			r := newRig(t, Limits{})
+			p := r.durable("a", 1)
+			s := r.session("a")
+			s.mu.Lock()
+			s.releaseErr = err
+			s.mu.Unlock()
+			p.ack(wire.Pubrel, 1, wire.Success)
+			p.wantEnd(c.want)
+		})
+	}
+}
+
 // TestQoS2OrderAcrossSubscriptions checks that PUBLISH keeps the delivery order and PUBREL the
 // PUBREC order (MQTT-4.6.0-4) when the subscriptions report their commits in another order.
 func TestQoS2OrderAcrossSubscriptions(t *testing.T) {

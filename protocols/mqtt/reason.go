@@ -35,6 +35,16 @@ func subscribeReason(err error) wire.Code {
 	return wire.TopicFilterInvalid
 }
 
+// commitReason is reasonOf for the DISCONNECT after a failed commit of QoS 2 state. A leader change
+// has one code whether or not its outcome is known, because the client resumes the exchange in
+// both cases.
+func commitReason(err error) wire.Code {
+	if kernel.CodeOf(err) == kernel.CodeUnavailable {
+		return wire.UnspecifiedError
+	}
+	return reasonOf(err)
+}
+
 // connectReason is reasonOf for CONNACK.
 func connectReason(err error) wire.Code {
 	switch kernel.CodeOf(err) {
