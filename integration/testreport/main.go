@@ -1,5 +1,5 @@
 // Command testreport runs a `go test -json` command line, prints the results as
-// plain go test does, and ends with a summary of the skipped and the slowest tests.
+// plain go test does, and ends with a summary of the slowest, skipped and failed tests.
 //
 //	testreport [-skipped FILE] go test -json ./...
 //

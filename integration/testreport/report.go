@@ -16,6 +16,8 @@ const (
 	module       = "github.com/trivium-mq/trivium/"
 	slowestShown = 5
 	namesShown   = 3 // per skip reason; more tests are counted by package
+	// messagesShown is the number of messages of a failed test that the summary repeats.
+	messagesShown = 10
 )
 
 // logLine matches the first line of a message from t.Log or t.Skip.
@@ -40,10 +42,12 @@ type report struct {
 	pending        map[string][]event
 	passed, failed []event            // top-level tests
 	skipped        map[string][]event // tests and subtests by reason
+	// messages holds the first line of each message of the failed tests, by event.name.
+	messages map[string][]string
 }
 
 func newReport(out io.Writer) *report {
-	return &report{out: out, pending: map[string][]event{}, skipped: map[string][]event{}}
+	return &report{out: out, pending: map[string][]event{}, skipped: map[string][]event{}, messages: map[string][]string{}}
 }
 
 // read consumes events until EOF and prints each package's result when it ends.
@@ -94,6 +98,7 @@ func (r *report) endTest(e event) {
 		r.passed = append(r.passed, e)
 	case e.Action == "fail" && topLevel:
 		r.failed = append(r.failed, e)
+		r.messages[e.name()] = r.messagesOf(e)
 	}
 	if e.Action != "fail" {
 		r.pending[e.Package] = slices.DeleteFunc(r.pending[e.Package], func(line event) bool { return line.Test == e.Test })
@@ -110,6 +115,20 @@ func (r *report) skipReason(e event) string {
 	return "no reason given"
 }
 
+// messagesOf returns the first line of each message that a test and its failed subtests logged.
+func (r *report) messagesOf(e event) []string {
+	var messages []string
+	for _, line := range r.pending[e.Package] {
+		test, _, _ := strings.Cut(line.Test, "/")
+		if test == e.Test && logLine.MatchString(line.Output) {
+			messages = append(messages, strings.TrimSpace(line.Output))
+		}
+	}
+	return messages
+}
+
+// summarize ends with the messages of the failed tests. In the output above, broker logs follow
+// them, and a CI system may keep only the end of it.
 func (r *report) summarize() {
 	fmt.Fprintln(r.out, "\nSlowest:")
 	slices.SortStableFunc(r.passed, func(a, b event) int { return cmp.Compare(b.Elapsed, a.Elapsed) })
@@ -127,6 +146,13 @@ func (r *report) summarize() {
 	}
 	for _, e := range r.failed {
 		fmt.Fprintln(r.out, "Failed:", e.name())
+		messages := r.messages[e.name()]
+		if len(messages) > messagesShown {
+			messages = slices.Concat(messages[:messagesShown/2], []string{"..."}, messages[len(messages)-messagesShown/2:])
+		}
+		for _, message := range messages {
+			fmt.Fprintf(r.out, "  %.400s\n", message)
+		}
 	}
 	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", len(r.passed), len(r.failed), skipped)
 }

@@ -35,6 +35,7 @@ Slowest:
 Skipped 1: needs root
   b TestSkip
 Failed: b TestFail
+  b_test.go:1: got 1, want 2
 1 passed, 1 failed, 1 skipped
 `
 	var out strings.Builder
