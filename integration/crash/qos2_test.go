@@ -26,6 +26,7 @@ type link struct {
 	rd      *wire.Reader
 	version byte
 	present bool
+	refused bool // the broker has refused a publish
 }
 
 // dialOnce connects a session that is kept, or fails.
@@ -178,7 +179,11 @@ type flight struct {
 	id       uint16
 	number   int
 	released bool
+	sent     time.Time // for the first time
 }
+
+// leaderWait is how long the broker waits for a leader before it refuses a connection's publishes.
+const leaderWait = 5 * time.Second
 
 func (s *sender) packet(f flight, dup bool) []byte {
 	fr := wire.Frame{Version: s.version, QoS: 2, ID: f.id, Dup: dup, Topic: fmt.Appendf(nil, "once/%d", f.number%7), Payload: fmt.Appendf(nil, "%d", f.number)}
@@ -205,7 +210,7 @@ func (s *sender) serve(l *link) error {
 			if slices.ContainsFunc(s.flights, func(f flight) bool { return f.id == s.last }) {
 				continue
 			}
-			f := flight{id: s.last, number: s.next}
+			f := flight{id: s.last, number: s.next, sent: time.Now()}
 			s.next++
 			s.flights = append(s.flights, f)
 			if _, err := l.c.Write(s.packet(f, false)); err != nil {
@@ -245,8 +250,15 @@ func (s *sender) answer(l *link, pt byte, body []byte) error {
 	case pt == wire.Pubcomp:
 		s.flights = slices.Delete(s.flights, i, i+1)
 		return nil
+	case code == wire.QuotaExceeded && (l.refused || time.Since(s.flights[i].sent) >= leaderWait):
+		// An overloaded machine can be without a leader for that long. A refused message was not
+		// stored, so it must arrive once after the next publish.
+		l.refused = true
+		pause(s.t.Context(), 10*time.Millisecond)
+		_, err = l.c.Write(s.packet(s.flights[i], false))
+		return err
 	case code >= wire.UnspecifiedError:
-		return fmt.Errorf("PUBREC 0x%02x", code)
+		return fmt.Errorf("PUBREC 0x%02x after %v", code, time.Since(s.flights[i].sent))
 	}
 	s.flights[i].released = true
 	_, err = l.c.Write(wire.AppendAck(nil, wire.Pubrel, s.version, id, wire.Success))
