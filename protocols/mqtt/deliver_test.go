@@ -202,6 +202,9 @@ func TestSessionResumes(t *testing.T) {
 	if !a.SessionPresent {
 		t.Fatal("session not present")
 	}
+	// CONNACK precedes the new consumers, and PINGRESP follows them.
+	p.send(wiretest.AppendPingreq(nil))
+	p.want(wire.Pingresp)
 	m := r.consumer("a", "$share/g/t")
 	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 	m.deliver(t, 1, true, rec("t", "again", "mq.qos", "1"))
