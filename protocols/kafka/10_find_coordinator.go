@@ -1,6 +1,9 @@
 package kafka
 
 import (
+	"sync"
+	"time"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -22,8 +25,16 @@ const (
 	shareCoordinator       = 2
 )
 
+const (
+	// coordinatorPoll is the interval at which a waiting request looks for the coordinator.
+	coordinatorPoll = 100 * time.Millisecond
+	// coordinatorOutage is how long a connection does not wait again after a wait in vain, because
+	// a wait also delays its requests to other data groups.
+	coordinatorOutage = 30 * time.Second
+)
+
 func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
-	to, known := brokerByNode(c.brokers(), c.coordinatorNode())
+	locate := sync.OnceValues(c.awaitCoordinator)
 	find := func(key string) kmsg.FindCoordinatorResponseCoordinator {
 		one := kmsg.NewFindCoordinatorResponseCoordinator()
 		one.Key = key
@@ -36,15 +47,17 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 		case transactionCoordinator:
 			one.ErrorCode = c.authorizeTransaction(key)
 		}
-		switch {
-		case one.ErrorCode != 0:
-		case !known:
-			one.ErrorCode = kerr.CoordinatorNotAvailable.Code
-		default:
-			one.NodeID = to.id
-			one.Host = to.host
-			one.Port = to.port
+		if one.ErrorCode != 0 {
+			return one
 		}
+		to, known := locate()
+		if !known {
+			one.ErrorCode = kerr.CoordinatorNotAvailable.Code
+			return one
+		}
+		one.NodeID = to.id
+		one.Host = to.host
+		one.Port = to.port
 		return one
 	}
 	if req.Version < 4 {
@@ -57,6 +70,28 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 	}
 	for _, key := range req.CoordinatorKeys {
 		resp.Coordinators = append(resp.Coordinators, find(key))
+	}
+}
+
+// awaitCoordinator returns the coordinator, and waits up to leaderWaitTimeout for its election.
+// Clients cannot be left to retry: in send_offsets_to_transaction, librdkafka asks three times
+// within 200 ms and then blocks forever.
+func (c *conn) awaitCoordinator() (advertisedBroker, bool) {
+	start := time.Now()
+	for {
+		to, known := brokerByNode(c.brokers(), c.coordinatorNode())
+		if known || time.Since(c.coordinatorMissed) < coordinatorOutage {
+			return to, known
+		}
+		if time.Since(start) >= leaderWaitTimeout {
+			c.coordinatorMissed = time.Now()
+			return to, false
+		}
+		select {
+		case <-time.After(coordinatorPoll):
+		case <-c.drain.Done():
+			return to, false
+		}
 	}
 }
 

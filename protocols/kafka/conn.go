@@ -62,6 +62,8 @@ type conn struct {
 	mutedFor      time.Duration // before the next request is read
 	started       time.Time
 	validRequest  bool // set after the first valid request
+	// coordinatorMissed is when awaitCoordinator last timed out.
+	coordinatorMissed time.Time
 	// clientID is the client ID of the latest request.
 	clientID string
 	// who is the client of the connection's events, and closedBy the broker's reason for closing it.

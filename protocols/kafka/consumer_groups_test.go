@@ -2,8 +2,13 @@ package kafka
 
 import (
 	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/rs/zerolog"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -73,13 +78,49 @@ func TestHomeLeaderCoordinates(t *testing.T) {
 			t.Errorf("leave %s: error %d, want %d", name, got, code)
 		}
 	}
-	find := kmsg.NewPtrFindCoordinatorRequest()
-	addr, _ := start(t, newFake(), ledBy("9-unreachable"))
-	p := dial(t, addr)
-	find.Version, find.CoordinatorKeys = 4, []string{"g"}
-	if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != kerr.CoordinatorNotAvailable.Code || got.NodeID != -1 {
-		t.Errorf("coordinator without an address: got %+v, want COORDINATOR_NOT_AVAILABLE", got)
-	}
+}
+
+func TestFindCoordinatorWaitsForAnElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var leader atomic.Value
+		cfg := Config{NodeID: 3, Log: zerolog.Nop(), Leader: func(uint32) (string, uint64) { return leader.Load().(string), 1 }}
+		twoNodes(&cfg)
+		s, err := newServer(newFake(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		near, far := net.Pipe()
+		go s.serve(far)
+		p := &peer{t: t, nc: near}
+		check := func(what string, wantCode int16, wantNode int32, wantWait time.Duration) {
+			t.Helper()
+			start := time.Now()
+			req := &kmsg.FindCoordinatorRequest{Version: 4, CoordinatorKeys: []string{"g", "h"}}
+			got := ask[*kmsg.FindCoordinatorResponse](p, req).Coordinators[1]
+			wait := time.Since(start)
+			if got.ErrorCode != wantCode || got.NodeID != wantNode || wait < wantWait || wait > wantWait+coordinatorPoll {
+				t.Errorf("%s: got error %d and node %d after %v, want %d and %d after %v", what, got.ErrorCode, got.NodeID, wait, wantCode, wantNode, wantWait)
+			}
+		}
+		elect := func() {
+			leader.Store("")
+			time.AfterFunc(2*time.Second, func() { leader.Store("5-b") })
+		}
+		elect()
+		check("election", 0, 5, 2*time.Second)
+		leader.Store("9-unreachable")
+		check("coordinator without an address", kerr.CoordinatorNotAvailable.Code, -1, leaderWaitTimeout)
+		check("second request in an outage", kerr.CoordinatorNotAvailable.Code, -1, 0)
+		leader.Store("3-a")
+		check("end of the outage", 0, 3, 0)
+		time.Sleep(coordinatorOutage)
+		elect()
+		check("next election", 0, 5, 2*time.Second)
+		_ = near.Close()
+		if err := s.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // The end of an epoch fails pending joins and unloads the groups, because another node may
