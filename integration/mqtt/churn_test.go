@@ -86,7 +86,7 @@ func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *ra
 		return
 	}
 	defer c.Close()
-	p := &peer{t: t, c: c, rd: wire.NewReader(c, 1<<20), version: wire.V5}
+	p := &peer{t: t, c: c, rd: wire.NewReader(c, 1<<20), version: wire.V5, timeout: harness.Timeout}
 	p.send(req.Append(nil))
 	if kind == "share" {
 		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: share, QoS: 1}}}

@@ -19,6 +19,7 @@ type peer struct {
 	c       net.Conn
 	rd      *wire.Reader
 	version byte
+	timeout time.Duration // for reading one packet
 }
 
 func dial(t testing.TB, at harness.Addresses) *peer {
@@ -26,7 +27,7 @@ func dial(t testing.TB, at harness.Addresses) *peer {
 	c, err := net.Dial("tcp", at.MQTT)
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	return &peer{t: t, c: c, rd: wire.NewReader(c, 32<<20)}
+	return &peer{t: t, c: c, rd: wire.NewReader(c, 32<<20), timeout: harness.Timeout}
 }
 
 // connect connects and returns the CONNACK, which may be a refusal.
@@ -69,7 +70,7 @@ func (p *peer) send(b []byte) {
 // next returns the next packet; first is 0 at the end of the connection.
 func (p *peer) next() (first byte, body []byte) {
 	p.t.Helper()
-	_ = p.c.SetReadDeadline(time.Now().Add(harness.Timeout))
+	_ = p.c.SetReadDeadline(time.Now().Add(p.timeout))
 	for {
 		first, body, ok, err := p.rd.Take()
 		must(p.t, err)

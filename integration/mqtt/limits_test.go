@@ -92,7 +92,10 @@ func TestTenThousandSubscriptions(t *testing.T) {
 				filters[i].QoS = 1 // durable
 			}
 		}
+		// One request changes all filters and shows no progress. It takes seconds on an idle machine.
+		const bulkTimeout = 6 * harness.Timeout
 		p := open(t, subAt, v5("many"))
+		p.timeout = bulkTimeout
 		for i, code := range p.subscribe(filters...) {
 			if code != filters[i].QoS {
 				t.Fatalf("SUBACK code %d: got 0x%02x, want %d", i, code, filters[i].QoS)
@@ -102,6 +105,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		pub := open(t, pubAt, clean(wire.V5))
 		pub.publish("many/9990/a", "queued")
 		p = open(t, subAt, v5("many"))
+		p.timeout = bulkTimeout
 		p.wantOn("many/9990/a", "queued")
 		pub.publish("many/9999/a", "live")
 		p.wantOn("many/9999/a", "live")
