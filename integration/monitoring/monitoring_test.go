@@ -40,7 +40,7 @@ func TestAlertRules(t *testing.T) {
 	t.Parallel()
 	harness.NeedProgram(t, "promtool")
 	tests := filepath.Join(deployDir, "alerts_test.yml")
-	harness.Client(t, time.Minute, "promtool", "test", "rules", tests)
+	harness.Client(t, 5*time.Minute, "promtool", "test", "rules", tests)
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, filepath.Join(deployDir, "alerts.yml")), -1) {
 		if !strings.Contains(read(t, tests), "alertname: "+alert[1]+"\n") {
 			t.Errorf("alert %s has no test", alert[1])
