@@ -130,7 +130,9 @@ func startNode(t *testing.T, binary, dir string) *harness.Broker {
 	for _, kind := range []string{"user", "vhost", "resource", "topic"} {
 		args = append(args, "--auth-http-"+kind+"-path", backend.URL)
 	}
-	return harness.StartBinary(t, binary, args...)
+	b := harness.StartBinary(t, binary, args...)
+	b.Dir = dir
+	return b
 }
 
 // populate writes all states up to version v, and kills the broker while its clients are connected.
@@ -150,7 +152,11 @@ func populate(t *testing.T, b *harness.Broker, v version.Number) {
 		return len(status.Groups) == 3 && status.Groups[2].Ready
 	})
 	write(checkpointed)
-	backUp(t, b) // writes checkpoints
+	backUp(t, b) // writes the checkpoints of the data groups
+	harness.Wait(t, 6*harness.Timeout, "the catalog has written its periodic checkpoint", func() bool {
+		files, _ := filepath.Glob(filepath.Join(b.Dir, "catalog", "*.ckpt"))
+		return len(files) > 0
+	})
 	write(logged)
 	b.Kill()
 }
