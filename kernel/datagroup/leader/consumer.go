@@ -62,7 +62,7 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	}
 	err = l.markConsumed(m)
 	if err == nil {
-		err = l.markExclusive(m)
+		err = l.logLastConsumer(m)
 	}
 	if err != nil {
 		m.Abandon()
@@ -131,7 +131,6 @@ func (g *shareGroup) add(m *consumer) {
 	if m.counted {
 		g.active++
 		g.consumed = true
-		g.newest = nameOf(&m.req)
 	}
 }
 

@@ -35,10 +35,9 @@ const (
 
 // Flags of a share group in the store.
 const (
-	markConsumed  store.Mark = 1 << iota // an auto-delete queue has had a consumer
-	markDeleted                          // closed for Deleted
-	markUnused                           // closed for Unused
-	markExclusive                        // it has had an exclusive consumer
+	markConsumed store.Mark = 1 << iota // an auto-delete queue has had a consumer
+	markDeleted                         // closed for Deleted
+	markUnused                          // closed for Unused
 )
 
 const (

@@ -13,9 +13,6 @@ import (
 // the requests that wait still succeed.
 const maxClaimPeriod = 20 * time.Second
 
-var errLateExclusive = kernel.Errorf(kernel.CodeFenced, "", "",
-	"exclusive consumer cancelled: its node was cut off from the queue's leader, and other consumers may have received messages")
-
 // collectClaims runs the claim period: it waits until each node has rejoined its consumers or has
 // lost its lease.
 func (l *Leader) collectClaims() {
@@ -91,41 +88,6 @@ func (l *Leader) SyncAcks(ctx context.Context) error {
 	return l.store.SyncAllAcks(ctx, l.term)
 }
 
-// consumerName identifies a consumer across its joins.
-type consumerName struct {
-	connection kernel.ConnectionID
-	channel    int
-	tag        string
-}
-
-func nameOf(req *datagroup.JoinRequest) consumerName {
-	return consumerName{req.Connection, req.Options.Channel, req.Options.Tag}
-}
-
-// admit protects exclusive use across a leader change. A new consumer that could conflict with
-// one that is about to rejoin waits for the end of the claim period. An exclusive consumer may
-// rejoin only if no other one can have received records in between.
-func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRequest) error {
-	o := &req.Options
-	if o.Pull || l.location.Process != 0 || o.Replay.Applies(l.queueType(g)) {
-		return nil
-	}
-	l.mu.Lock()
-	hadExclusive := g.marks&markExclusive != 0
-	newest := g.newest
-	l.mu.Unlock()
-	switch {
-	case req.Rejoin == datagroup.FirstJoin:
-		if hadExclusive || o.Exclusive && g.created <= l.inherited {
-			return l.await(ctx, l.claimsEnded, "consumers to rejoin")
-		}
-	case !o.Exclusive || req.Rejoin == datagroup.SameLeader && newest == nameOf(req):
-	case l.ClaimPeriodOver():
-		return errLateExclusive
-	}
-	return nil
-}
-
 // ClaimPeriodOver reports whether the consumers of earlier leaders have had their time to rejoin.
 func (l *Leader) ClaimPeriodOver() bool {
 	select {
@@ -134,15 +96,6 @@ func (l *Leader) ClaimPeriodOver() bool {
 	default:
 		return false
 	}
-}
-
-// markExclusive logs that a share group has had an exclusive consumer, so that later leaders
-// reserve it for that consumer during their claim period.
-func (l *Leader) markExclusive(m *consumer) error {
-	if !m.req.Options.Exclusive || !l.host.hasPeers(l.store) {
-		return nil
-	}
-	return l.mark(m.g, markExclusive, l.store.Mark)
 }
 
 // reclaim gives a consumer that rejoins the records that it holds, and tells it which it has lost.

@@ -170,3 +170,50 @@ func TestExclusiveConsumerReturnsUnlessAnotherHasJoined(t *testing.T) {
 	_, _, err := q.tryJoin(req)
 	wantCode(t, err, kernel.CodeFenced)
 }
+
+// A node that was cut off from one leader may return during the claim period of a later one.
+func TestReplacedExclusiveConsumerIsCancelledByALaterLeader(t *testing.T) {
+	old := kernel.ConsumerOptions{Exclusive: true, Tag: "old"}
+	for _, c := range []struct {
+		name               string
+		exclusive, newTerm bool // of the consumer that replaces it
+	}{
+		{"exclusive consumer of the next leader", true, true},
+		{"shared consumer of the next leader", false, true},
+		{"exclusive consumer of the same leader", true, false},
+		{"shared consumer of the same leader", false, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f := newFixture(t)
+			q := f.declare("q", kernel.Queue{})
+			m, _ := q.consume(old)
+			if c.newTerm {
+				f.beginClaims()
+				f.endClaims()
+			} else {
+				m.(datagroup.Abandoner).Abandon()
+			}
+			current := kernel.ConsumerOptions{Exclusive: c.exclusive, Tag: "current"}
+			q.consume(current)
+			f.beginClaims()
+			_, _, err := q.tryJoin(datagroup.JoinRequest{Options: old, Rejoin: datagroup.NewLeader})
+			wantCode(t, err, kernel.CodeFenced)
+			q.publish("a")
+			q.rejoin(current).want(t, "a")
+		})
+	}
+}
+
+func TestRemoteExclusiveConsumerReturnsToALeaderWithoutPeers(t *testing.T) {
+	f := newFixture(t)
+	f.alone = true
+	f.failOver(f.revision())
+	q := f.declare("q", kernel.Queue{})
+	req := datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true, Tag: "x"}, Remote: true}
+	m, _, err := q.tryJoin(req)
+	must(t, err)
+	m.(datagroup.Abandoner).Abandon()
+	req.Rejoin = datagroup.SameLeader
+	_, _, err = q.tryJoin(req)
+	must(t, err)
+}

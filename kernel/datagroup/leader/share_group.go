@@ -32,8 +32,7 @@ type shareGroup struct {
 	consumers map[*consumer]struct{}
 	sessions  map[string]map[*consumer]struct{} // consumers by ConsumerOptions.Session
 	readers   map[*replayReader]struct{}
-	active    int          // consumers that neither pull nor have stopped
-	newest    consumerName // the last such consumer to join
+	active    int // consumers that neither pull nor have stopped
 	idleState
 }
 

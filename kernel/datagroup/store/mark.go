@@ -19,6 +19,12 @@ func (rep *Replica) Mark(ctx context.Context, id ShareGroupID, mark Mark) error 
 	return err
 }
 
+// SetLastConsumer replaces ShareGroupInfo.LastConsumer. consumer must not be 0. Errors: CodeNotFound.
+func (rep *Replica) SetLastConsumer(ctx context.Context, id ShareGroupID, consumer uint64) error {
+	_, err := rep.do(ctx, fsm.LastConsumerCommand(id, consumer))
+	return err
+}
+
 // MarkIfEmpty is Mark if the share group has no ready or in-flight records, and otherwise
 // returns CodePrecondition. The check is repeated when the command applies, so concurrent
 // publishes are seen.

@@ -110,6 +110,11 @@ func MarkCommand(id ShareGroupID, mark Mark, ends []PartitionEnd) []byte {
 	return encodeCommand(cmdMark, c)
 }
 
+// LastConsumerCommand replaces a share group's LastConsumer. consumer must not be 0.
+func LastConsumerCommand(id ShareGroupID, consumer uint64) []byte {
+	return encodeCommand(cmdMark, &storepb.Mark{ShareGroup: uint64(id), LastConsumer: consumer})
+}
+
 // MergeCommand compacts up to snapshot.MaxMerge adjacent segments.
 func MergeCommand(ids []uint64) []byte {
 	return encodeCommand(cmdMerge, &storepb.Merge{Segments: ids})

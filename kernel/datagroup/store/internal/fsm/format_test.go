@@ -44,6 +44,7 @@ func TestFormatOfEntries(t *testing.T) {
 			"put":                put,
 			"put if stored":      PutIfStoredCommand(1, put),
 			"mark":               MarkCommand(1, 2, []PartitionEnd{{3, 4}}),
+			"last consumer":      LastConsumerCommand(1, 2),
 			"merge":              MergeCommand([]uint64{1, 2}),
 			"compact":            CompactCommand(log.CompactionStep{Partition: 1, First: 2, End: 3, Limit: 4, Now: 5, Horizon: 6}),
 			"fence session":      FenceCommand("s", 1, 2),

@@ -61,6 +61,7 @@ type groupSnapshot struct {
 	ttlHistory     TTLHistory
 	owner          bool
 	marks          Mark
+	lastConsumer   uint64
 }
 
 // spec returns the group's spec at snapshot time.
@@ -88,7 +89,7 @@ func (m *Machine) Snapshot() *Snapshot {
 			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking()})
 		}
 		for _, g := range t.groups {
-			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks})
+			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer})
 		}
 	}
 	f.tail = m.producers.AppendTo(f.tail)
@@ -189,6 +190,7 @@ func (w *rowWriter) writeShareGroup(g *groupSnapshot) {
 		Revision:       g.share.revision,
 		Spec:           setShareGroupSpec(&w.shareGroupSpec, g.spec()),
 		Marks:          uint32(g.marks),
+		LastConsumer:   g.lastConsumer,
 		LimitsRevision: g.limitsRevision,
 	}
 	for _, s := range g.ttlHistory {
@@ -346,6 +348,7 @@ func (m *Machine) decodeShareGroup(d *entry.Decoder, t *Topic) {
 	spec.Limits = nil // the Dispatcher gets them together with the TTL history
 	g := m.addGroup(t, ShareGroupID(row.Id), spec, row.Revision)
 	g.marks = Mark(row.Marks)
+	g.lastConsumer = row.LastConsumer
 	g.limited = row.LimitsRevision
 	if limits != nil {
 		g.spec.Limits = limits

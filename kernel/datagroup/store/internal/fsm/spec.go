@@ -56,6 +56,7 @@ type ShareGroupInfo struct {
 	Revision       uint64 // as given at its creation
 	LimitsRevision uint64 // as given with its latest limits
 	Marks          Mark
+	LastConsumer   uint64 // as last set; the caller defines its meaning
 	Spec           ShareGroupSpec
 }
 

@@ -71,6 +71,8 @@ type ShareGroup struct {
 	spec       ShareGroupSpec // only Owner and Limits change
 	ttlHistory TTLHistory
 	boundCount int // records bound to sessions
+
+	lastConsumer uint64
 }
 
 // Address returns the group's address. The caller must not change it.
@@ -161,7 +163,7 @@ func (t *Topic) info() TopicInfo {
 
 // info describes the share group. The caller holds the table's lock.
 func (s *ShareGroup) info() ShareGroupInfo {
-	return ShareGroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, Spec: s.spec}
+	return ShareGroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, LastConsumer: s.lastConsumer, Spec: s.spec}
 }
 
 // part returns the topic's partition with the given index, or nil.

@@ -240,7 +240,7 @@ func (m *Machine) dropGroup(id ShareGroupID) {
 	m.emit(g.topic, Event{Kind: EventGroupDropped, Group: g})
 }
 
-// mark sets flags on a share group, unless a listed partition has grown meanwhile.
+// mark sets flags or the last consumer of a share group, unless a listed partition has grown meanwhile.
 func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	var c storepb.Mark
 	decodeCommand(d, &c)
@@ -258,6 +258,9 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	if d.Err() == nil && res.Err == nil {
 		m.table.mu.Lock()
 		g.marks |= Mark(c.Marks)
+		if c.LastConsumer != 0 {
+			g.lastConsumer = c.LastConsumer
+		}
 		m.table.mu.Unlock()
 	}
 	return res

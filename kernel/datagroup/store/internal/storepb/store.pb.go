@@ -989,6 +989,7 @@ type Mark struct {
 	ShareGroup    uint64                 `protobuf:"varint,1,opt,name=share_group,json=shareGroup,proto3" json:"share_group,omitempty"`
 	Marks         uint32                 `protobuf:"varint,2,opt,name=marks,proto3" json:"marks,omitempty"`
 	Ends          []*Mark_End            `protobuf:"bytes,3,rep,name=ends,proto3" json:"ends,omitempty"`
+	LastConsumer  uint64                 `protobuf:"fixed64,4,opt,name=last_consumer,json=lastConsumer,proto3" json:"last_consumer,omitempty"` // replaces ShareGroup.last_consumer, unless it is 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1042,6 +1043,13 @@ func (x *Mark) GetEnds() []*Mark_End {
 		return x.Ends
 	}
 	return nil
+}
+
+func (x *Mark) GetLastConsumer() uint64 {
+	if x != nil {
+		return x.LastConsumer
+	}
+	return 0
 }
 
 // Merge merges adjacent segments.
@@ -1689,6 +1697,7 @@ type ShareGroup struct {
 	Marks          uint32                 `protobuf:"varint,4,opt,name=marks,proto3" json:"marks,omitempty"`
 	LimitsRevision uint64                 `protobuf:"varint,5,opt,name=limits_revision,json=limitsRevision,proto3" json:"limits_revision,omitempty"`
 	TtlHistory     []*TTLSpan             `protobuf:"bytes,6,rep,name=ttl_history,json=ttlHistory,proto3" json:"ttl_history,omitempty"`
+	LastConsumer   uint64                 `protobuf:"fixed64,7,opt,name=last_consumer,json=lastConsumer,proto3" json:"last_consumer,omitempty"` // defined by the leader; 0 if none was recorded
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1763,6 +1772,13 @@ func (x *ShareGroup) GetTtlHistory() []*TTLSpan {
 		return x.TtlHistory
 	}
 	return nil
+}
+
+func (x *ShareGroup) GetLastConsumer() uint64 {
+	if x != nil {
+		return x.LastConsumer
+	}
+	return 0
 }
 
 // TTLSpan is an earlier message TTL. It covers a partition from the end of its previous span.
@@ -2198,12 +2214,13 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\vshare_group\x18\x01 \x01(\x04R\n" +
 	"shareGroup\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12-\n" +
-	"\x06limits\x18\x03 \x01(\v2\x15.trivium.store.LimitsR\x06limits\"\xa7\x01\n" +
+	"\x06limits\x18\x03 \x01(\v2\x15.trivium.store.LimitsR\x06limits\"\xcc\x01\n" +
 	"\x04Mark\x12\x1f\n" +
 	"\vshare_group\x18\x01 \x01(\x04R\n" +
 	"shareGroup\x12\x14\n" +
 	"\x05marks\x18\x02 \x01(\rR\x05marks\x12+\n" +
-	"\x04ends\x18\x03 \x03(\v2\x17.trivium.store.Mark.EndR\x04ends\x1a;\n" +
+	"\x04ends\x18\x03 \x03(\v2\x17.trivium.store.Mark.EndR\x04ends\x12#\n" +
+	"\rlast_consumer\x18\x04 \x01(\x06R\flastConsumer\x1a;\n" +
 	"\x03End\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\"#\n" +
@@ -2251,7 +2268,7 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x11PartitionTracking\x12 \n" +
 	"\vprioritized\x18\x01 \x01(\x04R\vprioritized\x12\x1a\n" +
 	"\bexpiring\x18\x02 \x01(\x04R\bexpiring\x12\x1a\n" +
-	"\barrivals\x18\x03 \x01(\fR\barrivals\"\xe3\x01\n" +
+	"\barrivals\x18\x03 \x01(\fR\barrivals\"\x88\x02\n" +
 	"\n" +
 	"ShareGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2260,7 +2277,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x05marks\x18\x04 \x01(\rR\x05marks\x12'\n" +
 	"\x0flimits_revision\x18\x05 \x01(\x04R\x0elimitsRevision\x127\n" +
 	"\vttl_history\x18\x06 \x03(\v2\x16.trivium.store.TTLSpanR\n" +
-	"ttlHistory\"K\n" +
+	"ttlHistory\x12#\n" +
+	"\rlast_consumer\x18\a \x01(\x06R\flastConsumer\"K\n" +
 	"\aTTLSpan\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x10\n" +
