@@ -70,6 +70,12 @@ func (l *load) notify(err error) {
 	l.err = err
 }
 
+// finish wakes the readers for the last time. The caller holds cache.mu.
+func (l *load) finish() {
+	l.done = true
+	close(l.ready)
+}
+
 // cache holds blocks of objects, and loads them in the background. Its limit includes the blocks that
 // are loading. Blocks that were read are evicted first, so that concurrent readers make progress.
 type cache struct {
@@ -282,25 +288,29 @@ func (c *cache) run(o object, l *load, blocks []*block) {
 	if isDamage(err) {
 		o.damaged(o.meta, err)
 	}
-	if err != nil {
-		c.mu.Lock()
-		l.notify(err)
-		c.mu.Unlock()
-		time.Sleep(retryDelay)
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if err != nil {
+		l.notify(err)
+		time.AfterFunc(retryDelay, func() { c.discard(l, blocks) }) // no goroutine outlives the Bucket
+		return
+	}
 	for i, b := range blocks {
-		if err != nil {
-			c.remove(b)
-			continue
-		}
 		b.data = buffers[i]
 		b.load = nil
 		c.moveTo(&c.unread, b)
 	}
-	l.done = true
-	close(l.ready)
+	l.finish()
+}
+
+// discard ends a failed load, so that its blocks can be requested again.
+func (c *cache) discard(l *load, blocks []*block) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range blocks {
+		c.remove(b)
+	}
+	l.finish()
 }
 
 // watch wakes the readers of a load that takes long, so that those who cannot wait give up.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
@@ -96,4 +97,13 @@ func TestOutageIsNotDamage(t *testing.T) {
 	if err := f.bucket.Outage(); err != nil {
 		t.Errorf("the outage is %v after a read, want none", err)
 	}
+}
+
+// synctest fails a test that leaves a blocked goroutine behind.
+func TestFailedLoadLeavesNoGoroutine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, 1<<20, 1<<20)
+		f.store.SetFault(func(objectstoretest.Op, string) error { return errors.New("outage") })
+		<-f.manager.Read(f.meta, make([]byte, 1), 0).Ready
+	})
 }
