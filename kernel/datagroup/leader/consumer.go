@@ -7,7 +7,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -81,9 +80,9 @@ func (m *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
 	options := m.req.Options
 	options.AutoSettle = options.AutoSettle && !m.req.Remote
 	m.Consumer, err = l.store.JoinFrom(m.req.Connection, g.id, options, to)
-	switch name := metacache.QueueName(g.addr); {
+	switch {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
-		err = kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)
+		err = errExclusiveUse(g)
 	case kernel.CodeOf(err) == kernel.CodeNotFound:
 		err = noQueue(g.addr)
 	case err == nil && l.ctx.Err() != nil: // the store may be in a later term

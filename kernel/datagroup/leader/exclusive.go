@@ -7,10 +7,16 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/metacache"
 )
 
 var errLateExclusive = kernel.Errorf(kernel.CodeFenced, "", "",
 	"exclusive consumer cancelled: its node was cut off from the queue's leader, and other consumers may have received messages")
+
+func errExclusiveUse(g *shareGroup) error {
+	name := metacache.QueueName(g.addr)
+	return kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)
+}
 
 // Values of store.ShareGroupInfo.LastConsumer. Each higher one identifies an exclusive consumer.
 const (
@@ -50,9 +56,12 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 			return l.await(ctx, l.claimsEnded, "consumers to rejoin")
 		}
 	case !o.Exclusive:
-	case last != neverExclusive && last != consumerID(req): // replaced, possibly under another leader
+		if hadExclusive && !l.ClaimPeriodOver() { // the exclusive consumer joined while this one was cut off
+			return errExclusiveUse(g)
+		}
+	case last != consumerID(req): // it was replaced, possibly under another leader
 		return errLateExclusive
-	case req.Rejoin == datagroup.SameLeader && last != neverExclusive:
+	case req.Rejoin == datagroup.SameLeader:
 	case l.ClaimPeriodOver():
 		return errLateExclusive
 	}
@@ -61,14 +70,17 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 
 // logLastConsumer logs a consumer that takes or ends exclusive use, before it receives records.
 // Later leaders reserve the share group for that consumer, and refuse those that it has replaced.
+// The consumer has entered the store, so no conflicting one is logged meanwhile.
 func (l *Leader) logLastConsumer(m *consumer) error {
-	if !m.counted || l.location.Process != 0 {
+	if m.req.Options.Pull || l.location.Process != 0 {
 		return nil
 	}
 	id, last := consumerID(&m.req), l.lastConsumer(m.g)
-	mayRejoin := m.req.Remote || l.host.hasPeers(l.store)
-	if id == last || last == neverExclusive && (id == sharedConsumer || !mayRejoin) {
+	switch {
+	case id == last, id == sharedConsumer && last == neverExclusive:
 		return nil
+	case id != sharedConsumer && m.req.Rejoin != datagroup.FirstJoin: // it was replaced since admit
+		return errLateExclusive
 	}
-	return l.store.SetLastConsumer(l.ctx, m.g.id, id)
+	return l.store.SetLastConsumer(l.ctx, l.term, m.g.id, id)
 }

@@ -217,3 +217,17 @@ func TestRemoteExclusiveConsumerReturnsToALeaderWithoutPeers(t *testing.T) {
 	_, _, err = q.tryJoin(req)
 	must(t, err)
 }
+
+func TestReplacedSharedConsumerDoesNotDisplaceTheExclusiveOne(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	shared, _ := q.consume(kernel.ConsumerOptions{})
+	shared.(datagroup.Abandoner).Abandon()
+	exclusive := kernel.ConsumerOptions{Exclusive: true}
+	q.consume(exclusive)
+	f.beginClaims()
+	_, _, err := q.tryJoin(datagroup.JoinRequest{Rejoin: datagroup.NewLeader})
+	wantCode(t, err, kernel.CodeAccessRefused)
+	q.publish("a")
+	q.rejoin(exclusive).want(t, "a")
+}

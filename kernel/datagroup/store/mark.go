@@ -19,9 +19,14 @@ func (rep *Replica) Mark(ctx context.Context, id ShareGroupID, mark Mark) error 
 	return err
 }
 
-// SetLastConsumer replaces ShareGroupInfo.LastConsumer. consumer must not be 0. Errors: CodeNotFound.
-func (rep *Replica) SetLastConsumer(ctx context.Context, id ShareGroupID, consumer uint64) error {
-	_, err := rep.do(ctx, fsm.LastConsumerCommand(id, consumer))
+// SetLastConsumer replaces ShareGroupInfo.LastConsumer. consumer must not be 0. Errors: CodeNotFound,
+// and CodeUnavailable if this node does not lead in term.
+func (rep *Replica) SetLastConsumer(ctx context.Context, term uint64, id ShareGroupID, consumer uint64) error {
+	committed, err := rep.prop.commandIn(term, fsm.LastConsumerCommand(id, consumer))
+	if err != nil {
+		return err
+	}
+	_, err = result(ctx, committed)
 	return err
 }
 
