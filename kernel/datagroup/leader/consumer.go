@@ -51,19 +51,15 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 
 	m := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
 	m.req.Held = nil
-	replaced, err := m.enter(to)
-	if err != nil {
-		return nil, err
-	}
+	replaced, err := m.enterAndLog(to)
 	for _, old := range replaced {
 		old.End(errFenced)
 		old.Leave()
 	}
-	err = l.markConsumed(m)
-	if err == nil {
-		err = l.logLastConsumer(m)
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := l.markConsumed(m); err != nil {
 		m.Abandon()
 		return nil, err
 	}

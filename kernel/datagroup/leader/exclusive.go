@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -66,6 +67,25 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 		return errLateExclusive
 	}
 	return nil
+}
+
+// enterAndLog is enter followed by logLastConsumer. A join that could conflict waits for both,
+// because a consumer whose commit fails must not have caused another one to be refused.
+func (m *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err error) {
+	var lock sync.Locker = &m.g.entering
+	if !m.req.Options.Exclusive {
+		lock = m.g.entering.RLocker()
+	}
+	lock.Lock()
+	defer lock.Unlock()
+	replaced, err = m.enter(to)
+	if err != nil {
+		return nil, err
+	}
+	if err = m.l.logLastConsumer(m); err != nil {
+		m.Abandon()
+	}
+	return replaced, err
 }
 
 // logLastConsumer logs a consumer that takes or ends exclusive use, before it receives records.

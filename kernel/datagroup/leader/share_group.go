@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,8 @@ type shareGroup struct {
 	readers   map[*replayReader]struct{}
 	active    int // consumers that neither pull nor have stopped
 	idleState
+
+	entering sync.RWMutex // see enterAndLog; taken before Leader.mu
 }
 
 func noQueue(addr kernel.ShareGroupAddress) error {
