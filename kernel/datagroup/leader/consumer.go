@@ -59,10 +59,6 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	if err != nil {
 		return nil, err
 	}
-	if err := l.markConsumed(m); err != nil {
-		m.Abandon()
-		return nil, err
-	}
 	m.reclaim(req.Held, to)
 	return m, nil
 }
@@ -142,7 +138,7 @@ func (g *shareGroup) remove(m *consumer) {
 // markConsumed logs that an auto-delete queue has had a consumer, so that a later leader deletes
 // it if no consumer rejoins. A node without peers keeps such a queue over a restart.
 func (l *Leader) markConsumed(m *consumer) error {
-	if q := l.declaration(m.g); q == nil || !q.AutoDelete || m.req.Options.Pull || !l.host.hasPeers(l.store) {
+	if q := l.declaration(m.g); q == nil || !q.AutoDelete || !l.host.hasPeers(l.store) {
 		return nil
 	}
 	return l.mark(m.g, markConsumed, l.store.Mark)

@@ -69,9 +69,12 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 	return nil
 }
 
-// enterAndLog is enter followed by logLastConsumer. A join that could conflict waits for both,
-// because a consumer whose commit fails must not have caused another one to be refused.
+// enterAndLog is enter followed by the commits of the join. A join that could conflict waits for
+// them, because a consumer whose commit fails must not have caused another one to be refused.
 func (m *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err error) {
+	if m.req.Options.Pull { // it conflicts with no consumer and is not logged
+		return m.enter(to)
+	}
 	var lock sync.Locker = &m.g.entering
 	if !m.req.Options.Exclusive {
 		lock = m.g.entering.RLocker()
@@ -82,7 +85,11 @@ func (m *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err er
 	if err != nil {
 		return nil, err
 	}
-	if err = m.l.logLastConsumer(m); err != nil {
+	err = m.l.markConsumed(m)
+	if err == nil {
+		err = m.l.logLastConsumer(m)
+	}
+	if err != nil {
 		m.Abandon()
 	}
 	return replaced, err
@@ -92,7 +99,7 @@ func (m *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err er
 // Later leaders reserve the share group for that consumer, and refuse those that it has replaced.
 // The consumer has entered the store, so no conflicting one is logged meanwhile.
 func (l *Leader) logLastConsumer(m *consumer) error {
-	if m.req.Options.Pull || l.location.Process != 0 {
+	if l.location.Process != 0 {
 		return nil
 	}
 	id, last := consumerID(&m.req), l.lastConsumer(m.g)

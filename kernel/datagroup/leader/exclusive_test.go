@@ -22,6 +22,16 @@ func (f *fixture) stallCommits() {
 	fs.Add(vfstest.Rule{Op: vfstest.OpSync, Before: func(vfstest.Op, string) { <-ended }})
 }
 
+// startJoin joins in the background. The channel buffers the result.
+func (q queue) startJoin(opt kernel.ConsumerOptions) <-chan error {
+	result := make(chan error, 1)
+	go func() {
+		_, _, err := q.tryJoin(datagroup.JoinRequest{Options: opt})
+		result <- err
+	}()
+	return result
+}
+
 // waitingJoin matches a stack in which enterAndLog itself calls Lock or RLock.
 var waitingJoin = regexp.MustCompile(`sync\.\(\*\w+\)\.R?Lock\+.*\n.*\.enterAndLog\+`)
 
@@ -34,33 +44,28 @@ func joinIsWaiting(t testing.TB) bool {
 	return waitingJoin.MatchString(stacks.String())
 }
 
-// A leader that is cut off cannot commit the join of an exclusive consumer.
-func TestUncommittedExclusiveJoinDoesNotRefuseAnotherConsumer(t *testing.T) {
+// A leader that is cut off cannot commit the join of an exclusive consumer, or that of the first
+// consumer of an auto-delete queue.
+func TestUncommittedJoinDoesNotRefuseAnotherConsumer(t *testing.T) {
 	for _, c := range []struct {
-		name      string
-		exclusive bool // of the second consumer
+		name                            string
+		autoDelete                      bool
+		firstExclusive, secondExclusive bool
 	}{
-		{"exclusive consumer", true},
-		{"shared consumer", false},
+		{name: "exclusive after exclusive", firstExclusive: true, secondExclusive: true},
+		{name: "shared after exclusive", firstExclusive: true},
+		{name: "exclusive after shared on an auto-delete queue", autoDelete: true, secondExclusive: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t)
-			q := f.declare("q", kernel.Queue{})
+			q := f.declare("q", kernel.Queue{AutoDelete: c.autoDelete})
 			f.stallCommits()
 			id, err := f.leader.ShareGroup(q.topic.ID, q.name)
 			must(t, err)
-			join := func(opt kernel.ConsumerOptions) chan error {
-				result := make(chan error, 1)
-				go func() {
-					_, _, err := q.tryJoin(datagroup.JoinRequest{Options: opt})
-					result <- err
-				}()
-				return result
-			}
 
-			first := join(kernel.ConsumerOptions{Exclusive: true, Tag: "first"})
+			first := q.startJoin(kernel.ConsumerOptions{Exclusive: c.firstExclusive, Tag: "first"})
 			until(t, "the first consumer has entered the store", func() bool { return len(f.leader.Consumers(id)) == 1 })
-			second := join(kernel.ConsumerOptions{Exclusive: c.exclusive, Tag: "second"})
+			second := q.startJoin(kernel.ConsumerOptions{Exclusive: c.secondExclusive, Tag: "second"})
 			until(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })
 			f.host.Lead(1, f.store, 0)
 			until(t, "both joins have returned", func() bool { return len(first) > 0 && len(second) > 0 })
@@ -76,4 +81,24 @@ func TestUncommittedExclusiveJoinDoesNotRefuseAnotherConsumer(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPullDoesNotWaitForAnUncommittedJoin(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	f.stallCommits()
+	id, err := f.leader.ShareGroup(q.topic.ID, q.name)
+	must(t, err)
+	exclusive := q.startJoin(kernel.ConsumerOptions{Exclusive: true})
+	until(t, "the exclusive consumer has entered the store", func() bool { return len(f.leader.Consumers(id)) == 1 })
+
+	pull := q.startJoin(kernel.ConsumerOptions{Pull: true})
+	until(t, "the pull waits or has returned", func() bool { return len(pull) > 0 || joinIsWaiting(t) })
+	if len(pull) == 0 {
+		t.Error("Join of a pull waits for the commit of an exclusive consumer, want it to return")
+	} else if err := <-pull; err != nil {
+		t.Errorf("Join of a pull = %v, want nil", err)
+	}
+	f.host.Lead(1, f.store, 0)
+	<-exclusive
 }
