@@ -18,11 +18,11 @@ JOBS ?= 4
 GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt \
 	$(GO) test -json -count=1 -p $(JOBS)
 # The longest-running packages start first. PACKAGES selects others.
-ALL_PACKAGES := ./kernel/datagroup/store ./kernel/topology ./kernel/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
+ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
 # Nearly all tests of these packages are slow, so `make test` does not compile them.
 SLOW_PACKAGES := /integration/(bench|cluster|crash|differential|faults|guides|harness|monitoring|pressure|roundtrip|soak|tiered|tokens)$$
 FAST_PACKAGES = $$($(GO) list $(ALL_PACKAGES) | grep -Ev '$(SLOW_PACKAGES)')
-RACE_PACKAGES ?= ./kernel/broker ./kernel/topology ./kernel/consume ./kernel/consumergroup ./kernel/publish ./kernel/retained ./kernel/status ./kernel/users ./kernel/node/datadir ./kernel/auth ./metasvc/rpc ./kernel/session ./sharegroup/... ./storage/... ./protocols/...
+RACE_PACKAGES ?= ./kernel/broker ./kernel/control/topology ./kernel/delivery/consume ./kernel/protocolstate/kafka/consumergroup ./kernel/delivery/publish ./kernel/delivery/retained ./kernel/broker/status ./kernel/control/users ./kernel/node/datadir ./kernel/rules/auth ./metasvc/rpc ./kernel/protocolstate/mqtt/session ./sharegroup/... ./storage/... ./protocols/...
 
 .PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
 

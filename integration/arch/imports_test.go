@@ -30,35 +30,42 @@ var allowedImports = []struct {
 	{"storage", []string{"storage"}},
 	{"sharegroup", []string{"sharegroup"}},
 	{"kernel/kernelpb", []string{"kernel"}},
-	{"kernel/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
-	{"kernel/policy", []string{"kernel"}},
-	{"kernel/predicate", []string{"kernel"}},
-	{"kernel/auth", []string{"kernel", "kernel/kernelpb"}},
+	{"kernel/rules/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
+	{"kernel/rules/policy", []string{"kernel"}},
+	{"kernel/rules/predicate", []string{"kernel"}},
+	{"kernel/rules/auth", []string{"kernel", "kernel/kernelpb"}},
+	{"kernel/protocolstate/kafka", append([]string{"kernel/protocolstate/kafka"}, belowProtocolState...)},
+	{"kernel/protocolstate/mqtt", append([]string{"kernel/protocolstate/mqtt"}, belowProtocolState...)},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
 	{"metasvc", []string{"kernel", "kernel/kernelpb", "metasvc", "storage"}},
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
-	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/kafka/coordinator", append([]string{"protocols/kafka", "storage/codec"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/node/backup", "kernel/shovel", "kernel/users/oidc", "kernel/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/node/backup", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
-	{"protocols/remote", []string{"kernel", "kernel/shovel", "kernel/topology", "protocols/amqp", "protocols/mqtt"}},
+	{"protocols/remote", []string{"kernel", "kernel/delivery/shovel", "kernel/control/topology", "protocols/amqp", "protocols/mqtt"}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 }
 
-// adapterImports are the packages whose types appear in the broker's API.
-var adapterImports = []string{
-	"kernel", "kernel/audit", "kernel/auth", "kernel/clientevent", "kernel/users", "kernel/node/alarm", "kernel/broker", "kernel/consume", "kernel/consumergroup", "kernel/datagroup", "kernel/directreply", "kernel/publish", "metasvc/rpc",
-	"kernel/quota", "kernel/session", "kernel/status", "kernel/topology", "kernel/transaction", "kernel/metacache", "kernel/predicate", "protocols/listener",
+// belowProtocolState are the imports of one protocol's state, which does not use another's.
+var belowProtocolState = []string{
+	"kernel/delivery", "kernel/control", "kernel/node", "kernel/datagroup", "kernel/rules", "kernel/kernelpb", "metasvc", "sharegroup", "storage",
 }
 
-// kernelLayers orders the folders of kernel. A package may import its own folder and later ones.
-// Every package may import kernel and kernel/kernelpb, which import none of these.
-var kernelLayers = []string{
-	"broker", "status", "session", "inbox", "shovel", "publish", "quota", "consume", "retained", "directreply", "transient", "transaction", "consumergroup",
-	"topology", "users", "node", "datagroup", "metacache", "routing", "policy", "predicate", "auth", "clientevent", "audit", "kernelpb",
+// adapterImports are the packages whose types appear in the broker's API.
+var adapterImports = []string{
+	"kernel", "kernel/control/audit", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish", "metasvc/rpc",
+	"kernel/delivery/quota", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
 }
+
+// maxKernelLayers is the most folders that kernel may have.
+const maxKernelLayers = 8
+
+// kernelLayers orders the folders of kernel. A package may import its own folder and later ones.
+// Every package may import kernel, which imports none of these.
+var kernelLayers = []string{"broker", "protocolstate", "delivery", "control", "node", "datagroup", "rules", "kernelpb"}
 
 // kernelLayer returns the position of a package of kernel in kernelLayers, or -1 if it has none.
 // Package kernel itself is the last.
@@ -73,8 +80,8 @@ func kernelLayer(folder string) int {
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
 	"kernel/broker/brokertest", "kernel/node", "kernel/datagroup/store",
-	"kernel/consumergroup", "kernel/datagroup/leader", "kernel/inbox", "kernel/publish", "kernel/retained", "kernel/session", "kernel/status",
-	"kernel/shovel", "kernel/transaction",
+	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader", "kernel/protocolstate/mqtt/inbox", "kernel/delivery/publish", "kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
+	"kernel/delivery/shovel", "kernel/protocolstate/kafka/transaction",
 }
 
 // storeLayers orders the packages in kernel/datagroup/store/internal. Each may import only earlier
@@ -153,6 +160,9 @@ func allowed(folder, imported string) bool {
 	if under(folder, "kernel") && under(imported, "kernel/datagroup/store") {
 		return slices.ContainsFunc(storeUsers, func(user string) bool { return under(folder, user) })
 	}
+	if under(folder, "kernel/protocolstate") && imported == "kernel" {
+		return true
+	}
 	var best []string
 	longest := -1
 	for _, w := range allowedImports {
@@ -186,12 +196,14 @@ func TestImportsPointOneWay(t *testing.T) {
 
 func TestImportRulesRefuseUpwardImports(t *testing.T) {
 	for _, c := range [][2]string{
-		{"kernel", "kernel/auth"},
-		{"kernel/topology", "kernel/consume"},
-		{"kernel/metacache", "kernel/datagroup"},
+		{"kernel", "kernel/rules/auth"},
+		{"kernel/control/topology", "kernel/delivery/consume"},
+		{"kernel/rules/metacache", "kernel/datagroup"},
+		{"kernel/delivery/publish", "kernel/protocolstate/mqtt/session"},
+		{"kernel/protocolstate/kafka/transaction", "kernel/protocolstate/mqtt/session"},
 		{"kernel/datagroup", "kernel/datagroup/store"},
-		{"kernel/policy", "storage/wal"},
-		{"metasvc/cluster", "kernel/auth"},
+		{"kernel/rules/policy", "storage/wal"},
+		{"metasvc/cluster", "kernel/rules/auth"},
 		{"storage/codec", "kernel"},
 		{"protocols/amqp", "kernel/datagroup/store"},
 		{"protocols/amqp", "kernel/datagroup/leader"},
@@ -215,6 +227,12 @@ func TestEveryDirectoryHasImportRules(t *testing.T) {
 		if under(s.folder, "kernel") && kernelLayer(s.folder) < 0 {
 			t.Errorf("%s: folder %s has no entry in kernelLayers", s.path, s.folder)
 		}
+	}
+}
+
+func TestKernelHasFewLayers(t *testing.T) {
+	if len(kernelLayers) > maxKernelLayers {
+		t.Errorf("kernel has %d layers, want at most %d", len(kernelLayers), maxKernelLayers)
 	}
 }
 

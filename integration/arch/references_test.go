@@ -110,7 +110,7 @@ func TestPagesNameExistingFiles(t *testing.T) {
 func TestMissingNamesAreFound(t *testing.T) {
 	files := readTree(t)
 	for text, want := range map[string]string{
-		"routing is in kernel/routing.":           "",
+		"routing is in kernel/rules/routing.":     "",
 		"see storage/wal.Open (group.go)":         "",
 		"`protocols/{amqp,mqtt}` and `storage/*`": "",
 		"data is in kernel/store, and":            "kernel/store",

@@ -17,11 +17,11 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/users"
-	"github.com/trivium-mq/trivium/kernel/users/httpauth"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/control/users/httpauth"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // provider is an authenticator named "idp" whose passwords are tokens that the test issues.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
 // storeSession leaves an offline persistent session, and returns its data group.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/users/oidc/oidctest"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
 )
 
 const allScopes = "trivium.configure:*/* trivium.write:*/* trivium.read:*/* trivium.tag:management"

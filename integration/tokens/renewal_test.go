@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/kernel/users/oidc/oidctest"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
 )
 
 // withShortTokens calls try with ever longer token lifetimes until it succeeds, because a stall of the

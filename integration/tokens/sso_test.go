@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/kernel/users/oidc/oidctest"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
 )
 
 // browser sends the console's requests, as if all nodes were behind one load balancer.

@@ -4,8 +4,8 @@ import (
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/audit"
-	"github.com/trivium-mq/trivium/kernel/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
 )
 
 // auditLogin records a connection. The HTTP API records its own logins.

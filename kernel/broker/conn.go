@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/consume"
-	"github.com/trivium-mq/trivium/kernel/directreply"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
-	"github.com/trivium-mq/trivium/kernel/publish"
-	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 )
 
 // Conn is one client connection's view of the broker. It is safe for concurrent use.

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/consumergroup"
-	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 )
 
 // The methods in this file are those of consumergroup.Service for the connection's tenant. They

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // ErrExpired is the reason for closing a connection whose grant has expired.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
-	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
 // TestNodeReportsTraffic checks that a node exports traffic metrics for its clients.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
 // Quotas of tenants and users apply to the whole cluster. They refuse new connections and

@@ -10,12 +10,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
-	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/status"
-	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 )
 
 // TestExpiredAtStart checks that a restart deletes expired provisional queues and sessions

@@ -14,7 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
 )
 
 // Limits of a browse request. maxBrowseBytes is soft: the first message always fits.

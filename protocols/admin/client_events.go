@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // exporter streams definitions in RabbitMQ's format. It omits exclusive and

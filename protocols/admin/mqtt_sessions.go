@@ -5,10 +5,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/status"
-	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 )
 
 // mqttSessionInfo is an element of GET /api/mqtt/sessions.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/trivium-mq/trivium/kernel/status"
-	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
 // rabbitMQVersion is the RabbitMQ release whose API this package follows. Clients use it

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/status"
-	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
 // minRateWindow is the shortest time over which a rate is averaged. Stored times are whole seconds.

@@ -3,7 +3,7 @@ package admin
 import (
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
 // rate is the "_details" object of a counter.

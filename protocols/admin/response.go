@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
 // apiError is an error response in RabbitMQ's format.

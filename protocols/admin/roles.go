@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
 // roleInfo describes a kernel.Role in requests, listings and definitions.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	publishing "github.com/trivium-mq/trivium/kernel/publish"
-	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+	publishing "github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/predicate"
-	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
 // Limits of the search requests that a node serves at once.

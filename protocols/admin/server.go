@@ -23,9 +23,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/audit"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/protocols/admin/console"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
 // A console session is a signed token in two parts. One is an HttpOnly cookie, which

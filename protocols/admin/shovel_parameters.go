@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
 // shovelComponent is the component of the runtime parameters that define shovels.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/predicate"
-	"github.com/trivium-mq/trivium/kernel/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
 // shovelResources precede the routes of other runtime parameters.

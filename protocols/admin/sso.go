@@ -6,9 +6,9 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users"
-	"github.com/trivium-mq/trivium/kernel/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // Single sign-on takes two requests, between which the console visits the provider. The console keeps the

@@ -2,7 +2,7 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
 // userInfo describes a user in listings and exports.

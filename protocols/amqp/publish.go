@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/clientevent"
-	"github.com/trivium-mq/trivium/kernel/quota"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 

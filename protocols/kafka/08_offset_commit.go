@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 )
 
 // OffsetCommit, versions 0-10.

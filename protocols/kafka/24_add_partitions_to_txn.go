@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/transaction"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
 
 // AddPartitionsToTxn, versions 0-3. Later versions are for Kafka's brokers.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/kernel/transaction"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
 
 // EndTxn, versions 0-5.

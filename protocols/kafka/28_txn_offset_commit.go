@@ -8,8 +8,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/consumergroup"
-	"github.com/trivium-mq/trivium/kernel/transaction"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
 
 // TxnOffsetCommit, versions 0-5.

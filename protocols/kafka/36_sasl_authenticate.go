@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/clientevent"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
 // SaslAuthenticate, versions 0-2.

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
 // AlterClientQuotas, versions 0-1 (KIP-546). It needs the administrator tag. See

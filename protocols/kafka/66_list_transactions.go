@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth/pattern"
-	"github.com/trivium-mq/trivium/kernel/transaction"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
+	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
 )
 
 // ListTransactions, versions 0-2 (KIP-664).

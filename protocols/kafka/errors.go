@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
 // codes maps kernel error codes to Kafka error codes (Kafka protocol guide, "Error

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // invalidToken is the challenge that reports a refused token (RFC 7628 section 3.2.2).

@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/transaction"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
 
 // Any node answers the requests of a transactional producer, because the kernel passes them to the

@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
-	"github.com/trivium-mq/trivium/kernel/publish"
-	"github.com/trivium-mq/trivium/kernel/quota"
-	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // The interfaces in this file are the parts of the kernel that the front-end uses. Tests

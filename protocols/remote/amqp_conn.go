@@ -10,7 +10,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/trivium-mq/trivium/kernel/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
 const heartbeat = 10 * time.Second

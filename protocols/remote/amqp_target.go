@@ -9,7 +9,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/trivium-mq/trivium/kernel/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
 // headerOriginalUser holds a user_id that the other broker would refuse.

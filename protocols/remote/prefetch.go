@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
 const (

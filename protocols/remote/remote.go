@@ -16,8 +16,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/shovel"
-	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 )
 

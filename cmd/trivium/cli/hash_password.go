@@ -12,7 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // The formats of hash-password.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/mosquitto"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // importBatch is how many users one request imports. Their permissions fit the limit of a body

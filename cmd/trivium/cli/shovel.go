@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trivium-mq/trivium/kernel/predicate"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
 // shovelStatus is the part of a shovel's description that commands wait on.

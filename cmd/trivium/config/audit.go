@@ -3,7 +3,7 @@ package config
 import (
 	"os"
 
-	"github.com/trivium-mq/trivium/kernel/audit"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
 )
 
 // Values of audit.output that are not files.

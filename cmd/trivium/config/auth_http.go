@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users/httpauth"
+	"github.com/trivium-mq/trivium/kernel/control/users/httpauth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // AuthHTTP configures a web service that authenticates and authorizes clients, with the protocol of

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users/clientca"
+	"github.com/trivium-mq/trivium/kernel/control/users/clientca"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 

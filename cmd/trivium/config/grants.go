@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // checkTags checks the tags of an authenticator that is limited to some tenants. A tag that reaches

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // OIDC configures an issuer of tokens. The file may have further sections named oidc.NAME.

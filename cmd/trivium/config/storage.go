@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/retained"
-	"github.com/trivium-mq/trivium/kernel/session"
-	"github.com/trivium-mq/trivium/kernel/topology"
-	"github.com/trivium-mq/trivium/kernel/transaction"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 )
 
 // Storage configures segment files and their integrity checks.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // A topic permission is matched against a name or filter in which "." separates levels, "*" is the

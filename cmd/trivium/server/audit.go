@@ -16,7 +16,7 @@ import (
 	"gopkg.in/natefinch/lumberjack.v2"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
-	"github.com/trivium-mq/trivium/kernel/audit"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
 )
 
 // auditCloseTimeout is how long a stopping node waits for the audit log's output.

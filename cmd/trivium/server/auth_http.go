@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users/httpauth"
+	"github.com/trivium-mq/trivium/kernel/control/users/httpauth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // appendHTTPBackend appends the HTTP backend to a chain, if it is configured. It claims every

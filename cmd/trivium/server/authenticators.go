@@ -3,7 +3,7 @@ package server
 import (
 	"fmt"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // authenticators returns the chain of external authenticators, in the order in which they may

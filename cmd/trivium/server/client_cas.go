@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/audit"
-	"github.com/trivium-mq/trivium/kernel/users/clientca"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/control/users/clientca"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/kernel/users/filestamp"
-	"github.com/trivium-mq/trivium/kernel/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/control/users/filestamp"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 )
 
 // keysReloader reloads the static keys of an issuer when their file changes, and on request.

@@ -3,9 +3,9 @@ package server
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/users/filestamp"
-	"github.com/trivium-mq/trivium/kernel/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/control/users/filestamp"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // startIssuers starts to fetch the keys of the configured issuers of tokens, without waiting for them.

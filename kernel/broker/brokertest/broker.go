@@ -12,10 +12,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/users"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 )
 
 // Main runs a package's tests and fails if they leave goroutines behind. Call it from TestMain.

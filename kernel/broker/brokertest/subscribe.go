@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 )
 
 // Subscribe adds a subscription, or resumes it, and grants it credit.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
 var errLateExclusive = kernel.Errorf(kernel.CodeFenced, "", "",

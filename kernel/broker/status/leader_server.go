@@ -1,0 +1,205 @@
+package status
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// leaderServer implements statuspb.LeaderServer for one term of a data group.
+type leaderServer struct {
+	s *Service
+	l *leader.Leader
+
+	queues  series[store.ShareGroupID]
+	topics  series[kernel.TopicID]
+	history queueHistory
+	sampled atomic.Pointer[statuspb.GroupTotals] // nil before the first sample
+}
+
+// ShareGroups implements statuspb.LeaderServer. An unknown share group is reported as empty.
+func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsRequest) (*statuspb.ShareGroupList, error) {
+	state, now := v.s.cfg.View.State(), time.Now()
+	out := &statuspb.ShareGroupList{Groups: make([]*statuspb.ShareGroup, len(req.Groups))}
+	for i, key := range req.Groups {
+		out.Groups[i] = &statuspb.ShareGroup{}
+		topic, ok := state.TopicByID(kernelpb.TopicID(key.Topic))
+		if !ok {
+			continue
+		}
+		addr := kernel.ShareGroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
+		if g, ok := v.l.Store().ShareGroupByName(topic.ID, addr.Group); ok {
+			v.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
+		}
+	}
+	return out, v.checkTerm()
+}
+
+// checkTerm fails once the term has ended, because the store of a follower counts no consumers.
+func (v *leaderServer) checkTerm() error {
+	if v.l.Context().Err() != nil {
+		return rpc.ErrNotLeader
+	}
+	return nil
+}
+
+func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
+	store := v.l.Store()
+	current, consumers := v.counts(id, addr, topic)
+	if addr.IsPrivate() { // no listing shows the rates of a route
+		g.Measure = current.measure()
+	} else {
+		g.Measure = v.queues.measure(id, now, current)
+	}
+	limits, _ := store.Limits(id)
+	g.ConsumerCount, g.DeliveryLimit = int32(consumers), int64(limits.DeliveryLimit)
+	g.Transaction = v.oldestTransaction(topic.ID)
+	if tag, ok := store.ActiveTag(id); ok {
+		g.ActiveTag = []byte(tag)
+	}
+	if name, ok := addr.Route(); ok {
+		r := v.s.cfg.Shovels.RouteStatus(addr.Tenant, name) // zero until the route runs
+		g.Route = &statuspb.Route{Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection)}
+	}
+	if detail.GetBacklog() && current[statuspb.Ready]+current[statuspb.Unacked]+current[statuspb.Delayed] > 0 {
+		b := store.Backlog(id)
+		g.Backlog = &statuspb.BacklogSize{Bytes: b.Bytes, Oldest: b.Oldest}
+	}
+	if detail.GetHistory() {
+		g.History = v.history.points(id, now, newQueueCounts(&current))
+	}
+	if detail.GetProgress() {
+		progress, _ := store.Progress(id) // empty if it was deleted meanwhile
+		g.Progress = newProgress(progress)
+	}
+	if limit := int(detail.GetConsumers()); limit > 0 {
+		consumers := v.l.Consumers(id)
+		for _, m := range consumers[:min(len(consumers), limit)] {
+			g.Consumers = append(g.Consumers, &statuspb.ConsumerState{
+				Connection: uint64(m.Connection), Channel: int32(m.Channel), Tag: []byte(m.Tag), Activity: uint32(m.Activity),
+				Unacked: int32(m.Unacked), Timeout: m.Timeout.Milliseconds(), Replay: newProgress(m.Replay),
+			})
+		}
+	}
+}
+
+func newProgress(progress []store.Progress) (list []*datagrouppb.Progress) {
+	for _, p := range progress {
+		list = append(list, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled})
+	}
+	return list
+}
+
+// counts returns the counters of a share group, including those of its replay consumers.
+func (v *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
+	store := v.l.Store()
+	ready, held, consumers, delivered, settled := store.Stats(id)
+	readers, replayed, replaySettled := v.l.ReplayStats(id)
+	if addr.IsOwn() && topic.Queue != nil && topic.Queue.Type == kernel.Stream {
+		// The group's counts would miss the records that shared subscriptions acked.
+		ready, held = store.Length(topic.ID), 0
+	}
+	activity := store.Activity(id)
+	delayed := min(store.Delayed(id), held)
+	return counts{
+		statuspb.Ready: ready, statuspb.Unacked: held - delayed, statuspb.Delayed: delayed, statuspb.Published: int64(store.Published(topic.ID)),
+		statuspb.Delivered: int64(delivered + replayed), statuspb.Settled: int64(settled + replaySettled),
+		statuspb.Redelivered: int64(activity.Redelivered), statuspb.Saturated: int64(activity.Saturated),
+	}, consumers + readers
+}
+
+// bounds returns the bounds of a topic's partitions. One that this group does not store is empty.
+func (v *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
+	list := make([]*statuspb.Bounds, topic.Partitions)
+	for i := range list {
+		list[i] = &statuspb.Bounds{}
+		if p, err := v.l.Store().PartitionOf(topic.ID, int32(i)); err == nil {
+			list[i].Start, list[i].End = p.Bounds()
+		}
+	}
+	return list
+}
+
+// Topics implements statuspb.LeaderServer. An unknown topic is reported as empty.
+func (v *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*statuspb.TopicList, error) {
+	state, now := v.s.cfg.View.State(), time.Now()
+	out := &statuspb.TopicList{Topics: make([]*statuspb.Topic, len(req.Ids))}
+	for i, id := range req.Ids {
+		out.Topics[i] = &statuspb.Topic{}
+		if topic, ok := state.TopicByID(kernelpb.TopicID(id)); ok {
+			out.Topics[i].Partitions = v.bounds(topic)
+			out.Topics[i].Transaction = v.oldestTransaction(topic.ID)
+			if n := v.l.Store().Published(topic.ID); n > 0 { // unused topics take no memory
+				out.Topics[i].Measure = v.topics.measure(topic.ID, now, counts{statuspb.Published: int64(n)})
+			}
+		}
+	}
+	return out, nil
+}
+
+// Backlog implements statuspb.LeaderServer.
+func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) (*statuspb.BacklogSize, error) {
+	p, err := v.l.Store().PartitionOf(kernelpb.TopicID(req.Topic), req.Partition)
+	if err != nil {
+		return nil, err
+	}
+	b := p.Backlog(req.Offset)
+	return &statuspb.BacklogSize{Bytes: b.Bytes, Oldest: b.Oldest}, nil
+}
+
+// totals sums the MQTT sessions and the share groups other than routes. It calls each, unless it is
+// nil, for those share groups.
+func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTotals {
+	loc, store := v.l.Location(), v.l.Store()
+	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
+	for _, g := range store.ShareGroups() {
+		addr := g.Spec.Address
+		if _, isRoute := addr.Route(); isRoute {
+			continue
+		}
+		ready, held, consumers, _, _ := store.Stats(g.ID)
+		sum.Ready = sum.Ready + ready
+		delayed := min(store.Delayed(g.ID), held)
+		sum.Unacked += held - delayed
+		sum.Delayed += delayed
+		sum.Consumers = sum.Consumers + int64(consumers)
+		readers, _, _ := v.l.ReplayStats(g.ID)
+		sum.Queues, sum.Consumers = sum.Queues+1, sum.Consumers+int64(readers)
+		if each != nil {
+			each(g)
+		}
+	}
+	for _, t := range v.s.cfg.Sessions.GroupTotals(v.l).GetTenants() {
+		sum.Ready += t.Ready
+		sum.Unacked += t.Unacked
+	}
+	return sum
+}
+
+// sample samples the share groups and topics. historySpans is its part of queueHistorySpans.
+func (v *leaderServer) sample(now time.Time, historySpans int) {
+	state, replica := v.s.cfg.View.State(), v.l.Store()
+	v.sampled.Store(v.totals(func(g store.ShareGroupInfo) {
+		if topic, ok := state.TopicByID(g.Spec.Topic); ok {
+			current, _ := v.counts(g.ID, g.Spec.Address, topic)
+			v.queues.record(g.ID, now, current)
+			v.history.record(g.ID, now, newQueueCounts(&current))
+		}
+	}))
+	for _, id := range replica.TopicIDs() {
+		if n := replica.Published(id); n > 0 {
+			v.topics.record(id, now, counts{statuspb.Published: int64(n)})
+		}
+	}
+	v.history.finishRound(now, historySpans)
+	v.queues.prune(now.Add(-sampleEvery))
+	v.topics.prune(now.Add(-sampleEvery))
+}

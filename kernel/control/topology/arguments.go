@@ -1,0 +1,130 @@
+package topology
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+)
+
+// sameQueue checks a redeclaration for equivalence, with RabbitMQ's order and wording.
+func (c *Client) sameQueue(q *QueueSpec, old *kernel.Queue) error {
+	differ := func(what, received, current string) error {
+		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
+			"inequivalent arg '%s' for queue '%s' in vhost '%s': received %s but current is %s", what, q.Name, c.tenant.Name(), received, current)
+	}
+	flag := func(v bool) string { return "'" + strconv.FormatBool(v) + "'" }
+	switch {
+	case q.Exclusive != old.Exclusive:
+		return locked(c.tenant.Name(), q.Name)
+	case q.Durable != old.Durable:
+		return differ("durable", flag(q.Durable), flag(old.Durable))
+	case q.AutoDelete != old.AutoDelete:
+		return differ("auto_delete", flag(q.AutoDelete), flag(old.AutoDelete))
+	case q.Type != old.Type:
+		return differ("x-queue-type", "'"+q.Type.String()+"'", "'"+old.Type.String()+"'")
+	}
+	for _, name := range comparedArguments {
+		a, b := policy.Argument(q.Arguments, name), policy.Argument(old.Arguments, name)
+		if !sameArgument(a, b) {
+			return differ(name, beside(a, b), beside(b, a))
+		}
+	}
+	return nil
+}
+
+// comparedArguments are the arguments that a redeclaration must repeat, in the order in
+// which RabbitMQ compares them. Like RabbitMQ, it ignores all others. x-queue-type is
+// compared as QueueSpec.Type, so naming the default type equals omitting it.
+var comparedArguments = []string{
+	"x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy",
+	"x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-max-priority",
+	"x-overflow", "x-queue-mode", "x-queue-version", "x-single-active-consumer", "x-quorum-initial-group-size",
+	"x-delivery-limit", "x-max-age", "x-stream-max-segment-size-bytes", "x-initial-cluster-size",
+	"x-queue-leader-locator", "x-queue-master-locator",
+	"x-deduplication-window", "x-retention", "x-retention-bytes", "x-start-offset",
+	"x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-order-by",
+}
+
+// maxArgumentBytes limits the encoded arguments of a queue or exchange, which every node
+// keeps in memory.
+const maxArgumentBytes = 128 << 10
+
+func checkArgumentSize(kind, name string, args []kernel.Argument) error {
+	if n := len(kernel.AppendArguments(nil, args)); n > maxArgumentBytes {
+		return kernel.Errorf(kernel.CodeInvalid, kind, name, "arguments of %d bytes exceed the limit of %d", n, maxArgumentBytes)
+	}
+	return nil
+}
+
+// sortedArguments returns a copy of args in the stored order.
+func sortedArguments(args []kernel.Argument) []kernel.Argument {
+	return slices.SortedStableFunc(slices.Values(args), func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// sameArgument compares values; numbers compare as numbers.
+func sameArgument(a, b *kernel.Argument) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	if x, ok := asFloat(a.Value); ok {
+		y, ok := asFloat(b.Value)
+		return ok && x == y
+	}
+	if x, ok := a.Value.([]byte); ok {
+		y, ok := b.Value.([]byte)
+		return ok && bytes.Equal(x, y)
+	}
+	if _, ok := b.Value.([]byte); ok {
+		return false
+	}
+	return a.Value == b.Value
+}
+
+func asFloat(v any) (float64, bool) {
+	switch n := v.(type) {
+	case int64:
+		return float64(n), true
+	case float64:
+		return n, true
+	}
+	return 0, false
+}
+
+// describe shows a value with its type.
+func describe(a *kernel.Argument) string { return beside(a, nil) }
+
+// beside formats a, including its type if that differs from other's.
+func beside(a, other *kernel.Argument) string {
+	if a == nil {
+		return "none"
+	}
+	kind, text := "", ""
+	switch v := a.Value.(type) {
+	case string:
+		kind, text = "longstr", v
+	case bool:
+		kind, text = "bool", strconv.FormatBool(v)
+	case int64:
+		kind = "signedint"
+		if v != int64(int32(v)) {
+			kind = "long"
+		}
+		text = strconv.FormatInt(v, 10)
+	case float64:
+		kind, text = "double", strconv.FormatFloat(v, 'g', -1, 64)
+	case nil:
+		kind, text = "void", "undefined"
+	default:
+		return "a value of another type"
+	}
+	if other != nil && reflect.TypeOf(other.Value) == reflect.TypeOf(a.Value) {
+		return "'" + text + "'"
+	}
+	return fmt.Sprintf("the value '%s' of type '%s'", text, kind)
+}

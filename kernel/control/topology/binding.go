@@ -1,0 +1,120 @@
+package topology
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// CheckBinding validates a binding as Bind does. Errors: CodeInvalid, CodeInvalidName,
+// CodeAccessRefused.
+func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
+	if err := checkBinding(b); err != nil {
+		return err
+	}
+	return routing.CheckBinding(kind, b)
+}
+
+func checkBinding(b *kernel.Binding) error {
+	if b.Exchange == kernel.ExchangeDefault || (b.ToExchange && b.Queue == kernel.ExchangeDefault) {
+		return errDefaultExchange()
+	}
+	if kernel.IsShare(b.Queue) && !b.ToExchange {
+		return kernel.Errorf(kernel.CodeNotAllowed, "queue", b.Queue, "a share address is fed by its topic and cannot be bound")
+	}
+	if len(b.Key) > kernel.MaxName {
+		return kernel.Errorf(kernel.CodeInvalid, "exchange", b.Exchange, "the routing key is longer than %d bytes", kernel.MaxName)
+	}
+	return nil
+}
+
+// Bind adds a binding; a duplicate is not an error. It returns CodeNotFound if the
+// source or destination is missing, and CodeInvalid for a key or arguments that the
+// exchange type rejects.
+func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
+	var added bool
+	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
+		added = false
+		x, err := c.bindingSource(ch, &b)
+		if err != nil {
+			return err
+		}
+		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil {
+			return err
+		}
+		if ch.state.HasBinding(&binding) {
+			ch.found(bindingKey(&binding))
+			return nil
+		}
+		if limit := c.s.cfg.Limits.Bindings; c.tenant.Table().Bindings() >= limit {
+			return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "too many bindings in the vhost (limit %d)", limit)
+		}
+		ch.tx.Add(catalog.PutBinding{Binding: binding})
+		added = true
+		return nil
+	})
+	if added {
+		c.auditBinding("binding.create", &b, err)
+	}
+	return err
+}
+
+// Unbind removes a binding. A missing binding, source or destination is not an error.
+func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
+	var found bool
+	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
+		found = ch.state.HasBinding(&binding)
+		if !found {
+			return nil
+		}
+		_, err := c.bindingSource(ch, &b)
+		ch.tx.Add(catalog.DropBinding{Binding: binding})
+		return err
+	})
+	if found {
+		c.auditBinding("binding.delete", &b, err)
+	}
+	return err
+}
+
+// changeBinding authorizes a change of a binding and locks both its ends for reading.
+func (c *Client) changeBinding(b kernel.Binding, fn func(*change, catalog.Binding) error) error {
+	if err := checkBinding(&b); err != nil {
+		return err
+	}
+	return c.change(func(ch *change) error {
+		if err := c.allowBinding(&b); err != nil { // it depends on the exchange's type
+			return err
+		}
+		ch.rlock(lockExchange, b.Exchange)
+		if b.ToExchange {
+			ch.rlock(lockExchange, b.Queue)
+		} else {
+			ch.rlock(lockTopic, b.Queue)
+		}
+		return fn(ch, catalog.Binding{Tenant: c.tenant.Name(), Binding: b})
+	})
+}
+
+// bindingSource returns a binding's exchange after checking its destination. Errors:
+// CodeNotFound, CodeLocked.
+func (c *Client) bindingSource(ch *change, b *kernel.Binding) (*kernel.Exchange, error) {
+	tenant := c.tenant.Name()
+	x, ok := ch.exchange(b.Exchange)
+	if !ok {
+		return nil, NoExchange(tenant, b.Exchange)
+	}
+	if b.ToExchange {
+		if _, ok := ch.exchange(b.Queue); !ok {
+			return nil, NoExchange(tenant, b.Queue)
+		}
+		return x, nil
+	}
+	t, ok := ch.state.Topic(tenant, kernel.Plain, b.Queue)
+	if !ok {
+		return nil, NoQueue(tenant, b.Queue)
+	}
+	return x, c.checkOwner(t)
+}

@@ -1,0 +1,207 @@
+package topology
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+const (
+	// changeTimeout bounds a change. After it the outcome is unknown.
+	changeTimeout = 30 * time.Second
+	// retryInterval is the pause before a request for a closed share group is repeated, unless
+	// the catalog changes first.
+	retryInterval = 50 * time.Millisecond
+	// batchSize limits the operations of one cleanup command.
+	batchSize = 1000
+)
+
+// changeContext returns the context of a change. It does not end with the caller, so that a
+// change with several steps is finished once it has begun.
+func (s *Service) changeContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.ctx, changeTimeout)
+}
+
+// change is a transaction within one tenant.
+type change struct {
+	s       *Service
+	ctx     context.Context
+	tx      *controller.Tx
+	tenant  *metacache.Tenant
+	state   *catalog.State // tx.State with the operations added so far
+	created []*kernel.Topic
+	unknown error // set if the change depends on a permission that is not known
+}
+
+// update runs fn, possibly several times, and commits its operations. It returns once every
+// node with a lease has applied them, and also waits if there are none; see change.found.
+func (s *Service) update(ctx context.Context, tenant *metacache.Tenant, fn func(*change) error) error {
+	_, err := s.updateAt(ctx, tenant, fn)
+	return err
+}
+
+// updateAt is update that also returns a revision that includes the change.
+func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn func(*change) error) (revision uint64, err error) {
+	var ch change
+	defer func() { s.placer.release(ch.created) }()
+	return s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+		s.placer.release(ch.created)
+		ch = change{s: s, ctx: ctx, tx: tx, tenant: tenant, state: tx.State}
+		tx.RLock(tenant.Name())
+		if tenant.Dropped() {
+			return NoTenant(tenant.Name())
+		}
+		if err := fn(&ch); err != nil {
+			return err
+		}
+		return ch.unknown
+	})
+}
+
+// Lock kinds. A topic's lock covers its share groups, and the topics of every kind with that
+// name. A change that only adds or removes a group may instead hold it for reading, together
+// with the group's lock.
+const (
+	lockTopic    = "topic"
+	lockGroup    = "group"
+	lockExchange = "exchange"
+	lockTenant   = "tenant" // names a set of objects, such as the tenant's routes
+)
+
+func (ch *change) lock(kind, name string)  { ch.tx.Lock(ch.key(kind, name)) }
+func (ch *change) rlock(kind, name string) { ch.tx.RLock(ch.key(kind, name)) }
+
+func (ch *change) key(kind, name string) string {
+	return ch.tenant.Name() + "\x00" + kind + "\x00" + name
+}
+
+// lockShareGroup locks one share group.
+func (ch *change) lockShareGroup(addr kernel.ShareGroupAddress) {
+	ch.rlock(lockTopic, addr.Topic)
+	ch.lock(lockGroup, addr.Topic+"\x00"+addr.Group)
+}
+
+// add adds operations to the command and applies them to ch.state.
+func (ch *change) add(ops ...catalog.Op) {
+	ch.tx.Add(ops...)
+	ch.state, _, _ = ch.state.Apply(ops) // the controller reports an operation that is refused
+}
+
+// topic locks a name and returns its plain topic.
+func (ch *change) topic(name string) (*kernel.Topic, bool) {
+	ch.lock(lockTopic, name)
+	return ch.state.Topic(ch.tenant.Name(), kernel.Plain, name)
+}
+
+// confirmMissing runs lookup, which reports whether this node's catalog has an object. A node
+// without a lease may lack an object that another client has declared, so it repeats a lookup
+// that found nothing once it has a lease. The error is CodeUnavailable.
+func (s *Service) confirmMissing(ctx context.Context, lookup func() bool) error {
+	current := s.cfg.Controller.HasLease()
+	if lookup() || current {
+		return nil
+	}
+	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
+		return err
+	}
+	lookup()
+	return nil
+}
+
+// errClosed means that a share group or topic was deleted, or closed for deletion, after the
+// request looked it up.
+var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted")
+
+// closedIfMissing converts a leader's CodeNotFound to errClosed.
+func closedIfMissing(err error) error {
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
+		return errClosed
+	}
+	return err
+}
+
+// retry repeats fn while it returns errClosed.
+func (s *Service) retry(ctx context.Context, fn func() error) error {
+	for {
+		changed := s.cfg.Controller.Changed()
+		if err := fn(); err != errClosed {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-time.After(retryInterval):
+		case <-ctx.Done():
+			return errClosed
+		}
+	}
+}
+
+// syncTimeout bounds the wait for a leader after a change that needs no answer from it.
+const syncTimeout = 5 * time.Second
+
+// sync waits until the leader at loc has applied the latest changes to the topics, or to all
+// topics if none are given. It reports no error: the change is committed, and a later leader
+// applies it too.
+func (s *Service) sync(ctx context.Context, loc kernel.Location, topics ...kernel.TopicID) {
+	req := &datagrouppb.SyncRequest{Revision: s.view.State().Revision()}
+	for _, id := range topics {
+		req.Topics = append(req.Topics, id[:])
+	}
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	_, _ = s.cfg.Groups.Ops(loc).Sync(ctx, req)
+}
+
+// syncTopic is sync for all leaders of a topic.
+func (s *Service) syncTopic(ctx context.Context, t *kernel.Topic) {
+	var wg sync.WaitGroup
+	for _, loc := range t.Locations() {
+		wg.Go(func() { s.sync(ctx, loc, t.ID) })
+	}
+	wg.Wait()
+}
+
+// shareGroup is a share group with its topic, as of a catalog revision.
+type shareGroup struct {
+	*catalog.ShareGroup
+	topic    *kernel.Topic
+	revision uint64
+}
+
+// findGroup returns the share group at an address. Its topic is set even if the group is missing.
+func findGroup(s *catalog.State, addr kernel.ShareGroupAddress) (g shareGroup, ok bool) {
+	g.topic, g.ShareGroup = metacache.Lookup(s, addr)
+	g.revision = s.Revision()
+	return g, g.ShareGroup != nil
+}
+
+// currentGroup is findGroup on this node's catalog; see confirmMissing.
+func (s *Service) currentGroup(ctx context.Context, addr kernel.ShareGroupAddress) (g shareGroup, ok bool, err error) {
+	err = s.confirmMissing(ctx, func() bool {
+		g, ok = findGroup(s.view.State(), addr)
+		return ok
+	})
+	return g, ok, err
+}
+
+// ref names the group in a request to its leader.
+func (g shareGroup) ref() *datagrouppb.ShareGroup {
+	return &datagrouppb.ShareGroup{Topic: g.Topic[:], Group: []byte(g.Address.Group), Revision: g.revision, Created: g.Created}
+}
+
+// ops returns a client for the leader of a share group.
+func (s *Service) ops(g shareGroup) datagrouppb.GroupClient {
+	return s.cfg.Groups.Ops(g.topic.Location)
+}
+
+// count returns a share group's counts or errClosed. touch restarts x-expires.
+func (s *Service) count(ctx context.Context, g shareGroup, touch bool) (*datagrouppb.Counts, error) {
+	counts, err := s.ops(g).Count(ctx, &datagrouppb.CountRequest{Group: g.ref(), Touch: touch})
+	return counts, closedIfMissing(err)
+}

@@ -1,0 +1,308 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// QueueSpec is a queue declaration. An empty Name asks for a generated one. A name that is a
+// share address declares that group as a queue.
+type QueueSpec struct {
+	Name       string
+	Type       kernel.QueueType
+	Durable    bool
+	Exclusive  bool
+	AutoDelete bool
+	Retention  *kernel.Retention // nil = the default for its durability
+	// Start is where a new additional group begins; the zero value means the end. It gives
+	// CodePrecondition if a subscription already created the group.
+	Start     kernel.Position
+	Arguments []kernel.Argument // all arguments; see comparedArguments
+
+	generated bool // the broker generated Name, which may therefore be reserved
+}
+
+// TakesDefaultType reports whether the tenant's default type applies if the declaration
+// names none. As in RabbitMQ, queues that only the classic type supports stay classic.
+func (q *QueueSpec) TakesDefaultType() bool {
+	return q.Durable && !q.Exclusive && !q.AutoDelete && q.Name != "" && !kernel.IsShare(q.Name)
+}
+
+// DefaultQueueType returns the type of a durable queue that is declared without one. An
+// existing classic queue stays classic, so that changing a tenant's default does not
+// break redeclarations.
+func (s *Service) DefaultQueueType(tenant, queue string) kernel.QueueType {
+	state := s.view.State()
+	settings, ok := state.Tenant(tenant)
+	if t, exists := state.Topic(tenant, kernel.Plain, queue); !ok || exists && t.Queue != nil && t.Queue.Type == kernel.Classic {
+		return kernel.Classic
+	}
+	return settings.DefaultQueueType
+}
+
+// DefaultQueueType is Service.DefaultQueueType in the client's tenant.
+func (c *Client) DefaultQueueType(queue string) kernel.QueueType {
+	return c.s.DefaultQueueType(c.tenant.Name(), queue)
+}
+
+// DeclareQueue creates a queue or checks that the existing one is equivalent. It returns
+// CodePrecondition naming the difference, or CodeLocked for another connection's exclusive queue.
+func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, err error) {
+	if err := checkArgumentSize(KindQueue, q.Name, q.Arguments); err != nil {
+		return info, err
+	}
+	q.Arguments = sortedArguments(q.Arguments)
+	if q.Type == kernel.Stream && q.Retention == nil {
+		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
+	}
+	if q.Name == "" {
+		q.Name, q.generated = generateName(), true
+	}
+	name, addr := q.Name, kernel.QueueAddress(c.tenant.Name(), q.Name)
+	if kernel.IsShare(name) {
+		if addr, err = c.parseDeclaredShare(&q); err != nil {
+			return info, err
+		}
+	}
+	if addr.IsOwn() {
+		q.Name = addr.Topic
+	}
+	err = c.call(func(ctx context.Context) (err error) {
+		info, err = c.declare(ctx, name, addr, &q)
+		return err
+	})
+	return info, err
+}
+
+// newQueueWait bounds the wait for the leader of a new topic, which may have failed. The counts
+// are known without it.
+const newQueueWait = 250 * time.Millisecond
+
+// declare makes one attempt at DeclareQueue.
+func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec) (QueueInfo, error) {
+	var existed, empty bool
+	err := c.s.update(ctx, c.tenant, func(ch *change) error {
+		addr = c.resolveQueue(ch.state, addr)
+		var g shareGroup
+		g, existed = findGroup(ch.state, addr)
+		empty = g.topic == nil
+		ch.found(topicKey(addr.Tenant, addr.Topic), groupKey(addr))
+		if addr.IsOwn() {
+			return c.declareOwn(ch, q)
+		}
+		return c.declareShare(ch, addr, q)
+	})
+	if q.Exclusive && (err == nil || kernel.Unserved(err)) {
+		c.own(q.Name)
+	}
+	if !existed && !q.Exclusive {
+		c.auditCreation("queue.create", name, nil, err)
+	}
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	if empty {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, newQueueWait)
+		defer cancel()
+	}
+	info, err := c.queueInfo(ctx, name, addr)
+	if err = closedIfMissing(err); err == errClosed && !existed || empty && kernel.Unserved(err) {
+		// After errClosed the queue was created and deleted since. Another attempt would undo that.
+		return QueueInfo{Name: name, Type: q.Type}, nil
+	}
+	return info, err
+}
+
+func generateName() string {
+	id := newTopicID()
+	return kernel.GeneratedPrefix + base64.RawURLEncoding.EncodeToString(id[:])
+}
+
+// parseDeclaredShare validates the declaration of a share address.
+func (c *Client) parseDeclaredShare(q *QueueSpec) (kernel.ShareGroupAddress, error) {
+	addr, create, err := kernel.ParseShare(c.tenant.Name(), q.Name)
+	if err != nil {
+		return addr, err
+	}
+	if q.Exclusive || !q.Durable {
+		return addr, kernel.Errorf(kernel.CodeInvalid, "queue", q.Name, "a share group must be durable and not exclusive")
+	}
+	if _, ok := c.tenant.Group(addr); !ok && !create {
+		return addr, NoQueue(addr.Tenant, q.Name)
+	}
+	return addr, nil
+}
+
+// declareOwn declares a queue under its plain name.
+func (c *Client) declareOwn(ch *change, q *QueueSpec) error {
+	t, exists := ch.topic(q.Name)
+	if !exists && !q.generated { // an existing queue may have a reserved name
+		if err := kernel.CheckNewName("queue", q.Name); err != nil {
+			return err
+		}
+	}
+	if err := c.Allow(kernel.Configure, KindQueue, q.Name); err != nil {
+		return err
+	}
+	if exists && t.Queue != nil {
+		return c.redeclareOwn(ch, t, q)
+	}
+	if err := c.allowDeadLetters(q); err != nil {
+		return err
+	}
+	if exists {
+		return c.adoptTopic(ch, t, q)
+	}
+	t = &kernel.Topic{Name: q.Name, Partitions: 1, Retention: kernel.RetainDay, Queue: c.queue(q), Isolated: ch.isolates(c, q.Name)}
+	if q.Retention != nil {
+		t.Retention = *q.Retention
+	} else if !q.Durable || q.Exclusive {
+		t.Retention = kernel.RetainUsed
+	}
+	return ch.createTopic(t, ownGroup(c.tenant.Name(), q.Name, q.Type))
+}
+
+// redeclareOwn checks a declaration against the existing queue of topic t.
+func (c *Client) redeclareOwn(ch *change, t *kernel.Topic, q *QueueSpec) error {
+	if err := cmp.Or(c.checkOwner(t), c.sameQueue(q, t.Queue)); err != nil {
+		return err
+	}
+	if queue := c.succeed(t.Queue); queue != nil {
+		next := *t
+		next.Queue = queue
+		ch.add(catalog.PutTopic{Topic: next})
+	}
+	return nil
+}
+
+// redeclareShare checks a declaration against an additional share group that is a queue already.
+func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) error {
+	if err := c.sameQueue(q, g.Queue); err != nil {
+		return err
+	}
+	g.Queue = c.succeed(g.Queue)
+	if g.Queue != nil {
+		ch.add(catalog.PutShareGroup{Group: g})
+	}
+	return nil
+}
+
+// queue returns the stored form of a declaration.
+func (c *Client) queue(q *QueueSpec) *kernel.Queue {
+	kq := &kernel.Queue{
+		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
+		Declarer: c.declarer(),
+	}
+	if q.Exclusive {
+		kq.Owner = c.id
+	}
+	return kq
+}
+
+// adoptTopic declares a queue on a topic that a publish, a Kafka client or a subscription
+// created. The topic keeps its records, and a missing own group starts at the first one,
+// unless an earlier queue of that name was deleted.
+func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
+	if t.Internal {
+		return locked(t.Tenant, q.Name)
+	}
+	if err := checkShareable(t); err != nil {
+		return err
+	}
+	if t.ExpiresAt.IsZero() {
+		current := &kernel.Queue{Durable: !t.Volatile(), Type: q.Type, AutoDelete: q.AutoDelete, Arguments: q.Arguments}
+		if keptForReaders(t) && !q.Durable {
+			current.Durable = false
+		}
+		if err := c.sameQueue(q, current); err != nil {
+			return err
+		}
+	}
+	next := *t
+	next.Queue = c.queue(q)
+	next.ExpiresAt = time.Time{}
+	next.Auto = false
+	if t.Auto {
+		next.Retention = policy.LongerRetention(t.Retention, kernel.RetainDay)
+	}
+	if q.Retention != nil {
+		next.Retention = *q.Retention
+	}
+	if t.Log {
+		next.Retention = policy.LongerRetention(next.Retention, t.Retention)
+	}
+	ch.add(catalog.PutTopic{Topic: next})
+	if g, ok := ch.state.ShareGroup(t.ID, q.Name); ok {
+		ch.claimGroup(*g, q.Type, nil)
+		return nil
+	}
+	return ch.createGroup(t, ownGroup(t.Tenant, q.Name, q.Type))
+}
+
+// claimGroup declares an existing group as a queue. q is nil for a queue's own group, whose
+// declaration is in the topic.
+func (ch *change) claimGroup(g catalog.ShareGroup, kind kernel.QueueType, q *kernel.Queue) {
+	g.Queue, g.Owner = q, kind != kernel.Stream
+	g.AcquiredLimit = 0 // the declaration replaces Kafka's delivery limit
+	g.Arguments = nil
+	ch.add(catalog.PutShareGroup{Group: g})
+}
+
+// declareShare declares an additional share group of a topic as a queue.
+func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *QueueSpec) error {
+	if err := c.Allow(kernel.Configure, KindQueue, q.Name); err != nil {
+		return err
+	}
+	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
+		return err
+	}
+	ch.lock(lockTopic, addr.Topic)
+	g, ok := findGroup(ch.state, addr)
+	if !ok || g.Queue == nil {
+		if err := c.allowDeadLetters(q); err != nil {
+			return err
+		}
+	}
+	if !ok {
+		spec := catalog.ShareGroup{Address: addr, Owner: q.Type != kernel.Stream, Queue: c.queue(q), Start: q.Start}
+		return ch.createReader(spec, kernel.RetainDay, ch.isolates(c, addr.Topic))
+	}
+	if err := c.checkOwner(g.topic); err != nil {
+		return err
+	}
+	switch {
+	case g.Queue != nil:
+		return c.redeclareShare(ch, *g.ShareGroup, q)
+	case q.Start.Kind != 0:
+		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
+			"invalid arg 'x-start-offset' for queue '%s' in vhost '%s': a subscription has made the group already", q.Name, addr.Tenant)
+	}
+	ch.claimGroup(*g.ShareGroup, q.Type, c.queue(q))
+	return nil
+}
+
+// SameQueue checks a declaration without interpreting its arguments, so that these
+// errors take precedence over argument errors: CodeAccessRefused, CodeLocked, and
+// CodePrecondition for a mismatch with the existing queue.
+func (c *Client) SameQueue(q QueueSpec) error {
+	if q.Name == "" || kernel.IsShare(q.Name) {
+		return nil
+	}
+	if err := c.Allow(kernel.Configure, KindQueue, q.Name); err != nil {
+		return err
+	}
+	t, ok := c.tenant.Table().Topic(kernel.Plain, q.Name)
+	if !ok || t.Queue == nil {
+		return nil
+	}
+	q.Arguments = slices.DeleteFunc(sortedArguments(q.Arguments), func(a kernel.Argument) bool { return a.Value == nil })
+	return cmp.Or(c.checkOwner(t.Topic), c.sameQueue(&q, t.Queue))
+}

@@ -1,0 +1,183 @@
+package topology
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Deleting a queue or a subscription deletes its share group. The topic is deleted too only if
+// nothing else needs it:
+//
+//   - A topic that was created or configured as a topic, or that a Kafka consumer group reads,
+//     stays until it is deleted as a topic.
+//   - Any other topic stays until its last share group is deleted.
+
+// keptForKafka reports whether a topic must outlive its share groups. It may wait for the group
+// coordinator. If that does not answer, the result is true, because a deletion cannot be undone.
+func (s *Service) keptForKafka(ctx context.Context, t *kernel.Topic) bool {
+	if t.Log || len(t.Config) > 0 {
+		return true
+	}
+	if !t.Fetched {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	read, err := s.cfg.HasConsumerGroup(ctx, t)
+	if err != nil {
+		s.limitLog.Warn().Err(err).Str("vhost", t.Tenant).Str("topic", t.Name).
+			Msg("failed to list the consumer groups of a topic; it is not deleted with its queue")
+	}
+	return read || err != nil
+}
+
+// Deletion says what is deleted together with a share group.
+type Deletion struct {
+	Topic    bool // with its records
+	Bindings bool // those to the topic
+}
+
+// PreviewDeletion returns what DeleteQueue would now delete with the share group at addr.
+func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAddress) Deletion {
+	state := s.view.State()
+	g, ok := findGroup(state, addr)
+	if !ok || !g.topic.Auto && !g.isOwnQueue() || s.keptForKafka(ctx, g.topic) {
+		return Deletion{}
+	}
+	last := state.ShareGroupCount(g.Topic) == 1
+	return Deletion{Topic: last, Bindings: last || g.isOwnQueue()}
+}
+
+// isOwnQueue reports whether g is a topic's own group, unless a Kafka share consumer created it.
+func (g shareGroup) isOwnQueue() bool {
+	return g.Address.IsOwn() && !metacache.CreatedByKafka(g.ShareGroup)
+}
+
+// dropQueue deletes a share group that may be a queue. The bindings stay only with a permanent
+// topic, whose Kafka consumers depend on them.
+func (ch *change) dropQueue(g shareGroup) {
+	if !g.isOwnQueue() {
+		ch.dropGroup(g)
+		return
+	}
+	next := *g.topic
+	next.Log = ch.s.keptForKafka(ch.ctx, g.topic)
+	if !next.Log && ch.state.ShareGroupCount(next.ID) == 1 {
+		ch.add(catalog.DropTopic{ID: next.ID})
+		return
+	}
+	next.Auto = !next.Log
+	next.Queue = nil
+	next.QueueDeleted = true
+	next.ExpiresAt = time.Time{}
+	next.Retention = ch.retentionWithoutQueue(g, next.Log)
+	ops := []catalog.Op{catalog.PutTopic{Topic: next}, catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group}}
+	if !next.Log {
+		ch.state.BindingsTo(next.Tenant, next.Name, false, func(b *catalog.Binding) { ops = append(ops, catalog.DropBinding{Binding: *b}) })
+	}
+	ch.add(ops...)
+}
+
+// retentionWithoutQueue returns the retention of a topic that outlives its queue g. log is the
+// topic's new kernel.Topic.Log.
+func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention {
+	t := g.topic
+	if t.Log && !t.Retention.Evictable || t.Config.Has(kernel.RetentionMs) {
+		return t.Retention
+	}
+	r := ch.s.view.RetentionLimits(t) // the queue's policies stop applying
+	r.Dedup = t.Retention.Dedup
+	// The retention of a queue covers only settled records. Kafka readers do not hold records
+	// back, so they would lose their backlog with the queue's.
+	kafkaReads := log
+	ch.state.ShareGroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
+	if kafkaReads && durable(t) && (r.Evictable || r.Delete) {
+		return policy.LongerRetention(r, kernel.RetainWeek)
+	}
+	return r
+}
+
+// dropGroup deletes a share group, and an automatic topic that has no other reader.
+func (ch *change) dropGroup(g shareGroup) {
+	ch.add(catalog.DropShareGroup{Topic: g.Topic, Group: g.Address.Group})
+	ch.dropIfUnread(g.Topic)
+}
+
+// unread reports whether t is an automatic topic without share groups.
+func unread(s *catalog.State, t *kernel.Topic) bool {
+	return t.Auto && t.Queue == nil && s.ShareGroupCount(t.ID) == 0
+}
+
+// dropIfUnread deletes an automatic topic that has no share groups left, or makes it permanent if
+// a consumer group reads it.
+func (ch *change) dropIfUnread(id kernel.TopicID) {
+	t, ok := ch.state.TopicByID(id)
+	if !ok || !unread(ch.state, t) {
+		return
+	}
+	ch.lock(lockTopic, t.Name)
+	if ch.s.keptForKafka(ch.ctx, t) {
+		ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
+	} else {
+		ch.add(catalog.DropTopic{ID: id})
+	}
+}
+
+// closeGroup prepares the deletion of a share group at its leader; see datagrouppb.Group.
+func (s *Service) closeGroup(ctx context.Context, g shareGroup, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
+	resp, err := s.ops(g).Close(ctx, &datagrouppb.CloseRequest{Group: g.ref(), IfUnused: ifUnused, IfEmpty: ifEmpty})
+	return resp, closedIfMissing(err)
+}
+
+// flushDeadLetters waits for the pending dead letters of a share group that is about to be
+// deleted. A group that is closed already has none.
+func (s *Service) flushDeadLetters(ctx context.Context, g shareGroup) error {
+	if l := s.view.Limits(g.topic, g.ShareGroup); l == nil || !l.DeadLetter {
+		return nil
+	}
+	if _, err := s.closeGroup(ctx, g, false, false); err != errClosed {
+		return err
+	}
+	return nil
+}
+
+// deleteIdle deletes a share group that its leader has closed.
+func (s *Service) deleteIdle(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why leader.Reason) error {
+	tenant, ok := s.view.Tenant(addr.Tenant)
+	if !ok {
+		return nil
+	}
+	return s.update(ctx, tenant, func(ch *change) error {
+		ch.lock(lockTopic, addr.Topic)
+		g, ok := findGroup(ch.state, addr)
+		switch {
+		case !ok || g.Created != created:
+		case why == leader.Provisional:
+			if !g.topic.ExpiresAt.IsZero() {
+				ch.dropQueue(g)
+			}
+		case why == leader.Unsubscribed:
+			if g.unsubscribed(ch.state) {
+				ch.dropGroup(g)
+			}
+		default:
+			if addr.IsOwn() && (g.topic.Queue != nil || why == leader.Deleted) {
+				ch.addTombstone(addr.Topic)
+			}
+			ch.dropQueue(g)
+		}
+		return nil
+	})
+}
+
+// unsubscribed reports whether g was created by a subscription and has no holder left.
+func (g shareGroup) unsubscribed(s *catalog.State) bool {
+	return g.Auto && metacache.Declaration(g.topic, g.ShareGroup) == nil && s.Holders(g.Topic, g.Address.Group) == 0
+}

@@ -1,0 +1,149 @@
+package topology
+
+import (
+	"cmp"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// ExchangeLogSpec asks for the log of an exchange.
+type ExchangeLogSpec struct {
+	Exchange string
+	// Topic is created if it is missing. Of an existing topic only the name is used.
+	Topic TopicSpec
+	// User is catalog.ExchangeLog.User for an operator. For other clients it defaults to their
+	// own user, and only an administrator may name another.
+	User string
+}
+
+// DefaultLogTopic returns the name of an exchange's log topic unless another is chosen.
+func DefaultLogTopic(exchange string) string { return exchange + ".log" }
+
+// CheckExchangeLog validates the names of an exchange log. Errors: CodeAccessRefused, CodeInvalidName.
+func CheckExchangeLog(exchange, topic string) error {
+	if exchange == kernel.ExchangeDefault {
+		return errDefaultExchange()
+	}
+	return kernel.CheckNewTopicName(topic)
+}
+
+// ExchangeLogRights returns the permissions of an exchange log's user, or nil if that user may not
+// read the exchange or write to the topic, so that nothing is logged.
+func ExchangeLogRights(dir *auth.Directory, tenant, exchange, topic, user string) *auth.Rights {
+	if user == "" {
+		return dir.AllRights()
+	}
+	r := dir.Rights(user, tenant, "")
+	if !r.May(kernel.Read, exchange) || !r.May(kernel.Write, topic) || hasLevels(topic) && !r.MayName(kernel.Write, topic) {
+		return nil
+	}
+	return r
+}
+
+// allowExchangeLog requires read on the exchange, and configure and write on the topic.
+func (c *Client) allowExchangeLog(exchange, topic string) error {
+	if err := c.Allow(kernel.Read, KindExchange, exchange); err != nil {
+		return err
+	}
+	if err := c.Allow(kernel.Configure, KindTopic, topic); err != nil {
+		return err
+	}
+	return c.Allow(kernel.Write, KindTopic, topic)
+}
+
+// PutExchangeLog starts or replaces the log of an exchange, and reports whether there was none.
+// Replacing a log also needs the permissions to end it. Errors: those of CheckExchangeLog and
+// CreateTopic, CodeNotFound, and CodePrecondition if the topic is a queue.
+func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) {
+	l := catalog.ExchangeLog{Tenant: c.tenant.Name(), Exchange: spec.Exchange, Topic: spec.Topic.Name, User: c.identity.User}
+	if c.operator {
+		l.User = spec.User
+	} else if spec.User != "" && spec.User != l.User {
+		if err := c.AllowTag(kernel.TagAdministrator); err != nil {
+			return false, err
+		}
+		l.User = spec.User
+	}
+	if err := cmp.Or(users.CheckRunsAs("exchange log", l.User), CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
+		return false, err
+	}
+	if err := c.allowExchangeLog(l.Exchange, l.Topic); err != nil {
+		return false, err
+	}
+	var topic *kernel.Topic
+	err = c.change(func(ch *change) (err error) {
+		ch.lock(lockExchange, l.Exchange)
+		if _, ok := ch.exchange(l.Exchange); !ok {
+			return NoExchange(l.Tenant, l.Exchange)
+		}
+		old, exists := ch.state.ExchangeLog(l.Tenant, l.Exchange)
+		created = !exists
+		sameTopic := exists && old.Topic == l.Topic
+		if exists && !sameTopic {
+			if err := c.allowExchangeLog(old.Exchange, old.Topic); err != nil {
+				return err
+			}
+		}
+		if topic, err = c.logTopic(ch, spec.Topic, sameTopic); err != nil {
+			return err
+		}
+		ch.add(catalog.PutExchangeLog{Log: l})
+		return nil
+	})
+	if err != nil {
+		return false, err
+	}
+	c.s.syncTopic(c.s.ctx, topic)
+	return created, nil
+}
+
+// logTopic creates the topic of an exchange log, or makes the existing one permanent. inUse says
+// that the log already writes to it.
+func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic, error) {
+	t, ok := ch.topic(spec.Name)
+	if !ok {
+		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: ch.isolates(c, spec.Name)}
+		return t, ch.createTopic(t)
+	}
+	// A queue may be declared on a log's topic later, and an operator imports the result.
+	if IsQueue(ch.state, t) && !inUse && (!c.operator || !t.Log) || !IsLog(t) {
+		return nil, kernel.Errorf(kernel.CodePrecondition, KindTopic, t.Name, "'%s' is a queue; an exchange log needs a topic of its own", t.Name)
+	}
+	if !t.Log {
+		next := keptAsLog(t)
+		next.Log = true
+		ch.add(catalog.PutTopic{Topic: next})
+	}
+	return t, nil
+}
+
+// IsQueue reports whether a plain topic was declared as a queue, or created as one by a publish or
+// a subscription.
+func IsQueue(s *catalog.State, t *kernel.Topic) bool {
+	g, ok := findGroup(s, kernel.QueueAddress(t.Tenant, t.Name))
+	return t.Queue != nil || ok && g.isOwnQueue()
+}
+
+// DeleteExchangeLog ends the log of an exchange and keeps its topic. It needs the permissions of
+// PutExchangeLog. Errors: CodeNotFound, CodeAccessRefused.
+func (c *Client) DeleteExchangeLog(exchange string) error {
+	if err := c.Allow(kernel.Read, KindExchange, exchange); err != nil {
+		return err
+	}
+	tenant := c.tenant.Name()
+	return c.change(func(ch *change) error {
+		ch.lock(lockExchange, exchange)
+		l, ok := ch.state.ExchangeLog(tenant, exchange)
+		if !ok {
+			return kernel.Errorf(kernel.CodeNotFound, KindExchange, exchange, "exchange '%s' in vhost '%s' has no log", exchange, tenant)
+		}
+		if err := c.allowExchangeLog(exchange, l.Topic); err != nil {
+			return err
+		}
+		ch.add(catalog.DropExchangeLog{Tenant: tenant, Exchange: exchange})
+		return nil
+	})
+}

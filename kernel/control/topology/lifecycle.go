@@ -1,0 +1,239 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// provisionalTTL is how long a queue created by a publish lasts unless it is declared or read.
+const provisionalTTL = 24 * time.Hour
+
+// newTopicID draws a UUID (version 4).
+func newTopicID() (id kernel.TopicID) {
+	_, _ = rand.Read(id[:]) // never fails
+	id[6] = id[6]&0x0f | 0x40
+	id[8] = id[8]&0x3f | 0x80
+	return id
+}
+
+// durable reports whether a topic is meant to survive a restart. In a cluster a non-durable
+// queue is replicated too, but is not offered as a log.
+func durable(t *kernel.Topic) bool {
+	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
+}
+
+// keptForReaders reports whether a topic was created as one, or has had readers other than its
+// queue. Its clients must neither make the declaration of a non-durable queue fail, nor lose the
+// topic through it.
+func keptForReaders(t *kernel.Topic) bool { return t.Log || t.QueueDeleted || t.Fetched }
+
+// IsTemporary reports whether a topic is deleted with its last reader, or unless
+// it is declared in time.
+func IsTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero() }
+
+// keptAsLog returns a copy of t with the lifetime and retention that it would have if a Kafka
+// client had created it.
+func keptAsLog(t *kernel.Topic) kernel.Topic {
+	next := *t
+	if IsTemporary(t) {
+		next.Log = true
+		next.Auto = false
+		next.ExpiresAt = time.Time{}
+		next.Retention = policy.LongerRetention(next.Retention, kernel.RetainWeek)
+	}
+	return next
+}
+
+// ownGroup returns a queue's own group. That of a stream does not hold back deletion, because
+// retention alone decides what a stream keeps.
+func ownGroup(tenant, name string, kind kernel.QueueType) catalog.ShareGroup {
+	return catalog.ShareGroup{Address: kernel.QueueAddress(tenant, name), Owner: kind != kernel.Stream, FromStart: true}
+}
+
+// createTopic adds a topic with its groups. It sets the topic's ID, tenant and location.
+func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) error {
+	ch.lock(lockTopic, t.Name)
+	t.ID, t.Tenant = newTopicID(), ch.tenant.Name()
+	if err := ch.checkTopicLimits(t); err != nil {
+		return err
+	}
+	ch.created = append(ch.created, t)
+	if err := ch.locate(t); err != nil {
+		return err
+	}
+	if err := ch.checkDisk(t); err != nil {
+		return err
+	}
+	ops := []catalog.Op{catalog.PutTopic{Topic: *t}}
+	for _, g := range groups {
+		g.Topic = t.ID
+		ops = append(ops, catalog.PutShareGroup{Group: g})
+	}
+	ch.add(ops...)
+	return nil
+}
+
+// checkTopicLimits checks the topic limit, which concurrent changes may exceed slightly, and the
+// queue quota, which is exact.
+func (ch *change) checkTopicLimits(t *kernel.Topic) error {
+	table := ch.tenant.Table()
+	if limit := ch.s.cfg.Limits.Topics; table.Len()+len(ch.created) >= limit {
+		return kernel.Errorf(kernel.CodeLimit, "topic", t.Name, "too many queues and topics in the vhost (limit %d, topics.max)", limit)
+	}
+	tenant, ok := ch.state.Tenant(t.Tenant)
+	if !ok {
+		return NoTenant(t.Tenant)
+	}
+	limit, limited := tenant.Quotas.Limit(kernel.QuotaQueues)
+	if !limited || !routing.CountsAsQueue(t) {
+		return nil
+	}
+	ch.lock(lockTenant, kernel.QuotaQueues)
+	queues := int64(table.Queues())
+	for _, other := range ch.created {
+		if routing.CountsAsQueue(other) {
+			queues++
+		}
+	}
+	if queues >= limit {
+		return kernel.Errorf(kernel.CodeLimit, "queue", t.Name, "cannot declare queue '%s': queue limit in vhost '%s' (%d) is reached (vhost limit %s)",
+			t.Name, t.Tenant, limit, kernel.QuotaQueues)
+	}
+	return nil
+}
+
+// checkDisk refuses a new durable topic or group while disk space is low.
+func (ch *change) checkDisk(t *kernel.Topic) error {
+	if durable(t) && ch.s.cfg.Alarms.Load().Disk.On {
+		return errLowDisk
+	}
+	return nil
+}
+
+// createGroup adds a share group to an existing topic, which makes a provisional topic permanent.
+func (ch *change) createGroup(t *kernel.Topic, g catalog.ShareGroup) error {
+	if err := cmp.Or(checkShareable(t), ch.checkDisk(t)); err != nil {
+		return err
+	}
+	ch.keep(t.ID)
+	g.Topic = t.ID
+	if g.Address.IsOwn() && t.QueueDeleted {
+		g.FromStart = false // the earlier records went with the deleted queue
+	}
+	ch.add(catalog.PutShareGroup{Group: g})
+	return nil
+}
+
+// createReader adds a share group, and its topic if that is missing. Such a topic is deleted with
+// its last group. isolated is kernel.Topic.Isolated for a new plain topic.
+func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, isolated bool) error {
+	addr := g.Address
+	if t, ok := ch.state.Topic(addr.Tenant, addr.Kind, addr.Topic); ok {
+		if !t.Visible() {
+			return kernel.Errorf(kernel.CodeAccessRefused, "topic", t.Name, "topic '%s' belongs to another connection", t.Name)
+		}
+		return ch.createGroup(t, g)
+	}
+	if err := checkTopicName(addr); err != nil {
+		return err
+	}
+	return ch.createTopic(&kernel.Topic{
+		Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true, Isolated: isolated && addr.Kind == kernel.Plain,
+	}, g)
+}
+
+// checkTopicName validates the name of the topic that a share group is about to create.
+func checkTopicName(addr kernel.ShareGroupAddress) error {
+	if addr.Kind != kernel.Plain {
+		return kernel.CheckFilter(addr.Topic)
+	}
+	return kernel.CheckNewName("topic", addr.Topic)
+}
+
+// keep makes a provisional topic permanent, because it got a reader.
+func (ch *change) keep(id kernel.TopicID) {
+	if t, ok := ch.state.TopicByID(id); ok && !t.ExpiresAt.IsZero() {
+		ch.lock(lockTopic, t.Name)
+		next := *t
+		next.ExpiresAt = time.Time{}
+		ch.add(catalog.PutTopic{Topic: next})
+	}
+}
+
+// current locks a share group's topic and returns the group as it is now, unless it was deleted.
+func (ch *change) current(g shareGroup) (shareGroup, bool) {
+	ch.lock(lockTopic, g.Address.Topic)
+	now, ok := findGroup(ch.state, g.Address)
+	return now, ok && now.Created == g.Created
+}
+
+// Provision creates the missing queue of a default-exchange publish, if the settings allow it.
+// The caller checks permissions. An error means that creation failed, not that the message is
+// unroutable.
+func (c *Client) Provision(name string) error {
+	s := c.s
+	refused := func(state *catalog.State) bool {
+		return c.tenant.Table().Provisional() >= s.cfg.Limits.Provisional || s.hasTombstone(state, c.tenant.Name(), name)
+	}
+	if !s.cfg.AutoCreateQueues || kernel.CheckNewName("queue", name) != nil || refused(s.view.State()) {
+		return nil
+	}
+	name = strings.Clone(name) // it may alias a network buffer
+	err := c.change(func(ch *change) error {
+		if _, ok := ch.topic(name); ok || refused(ch.state) {
+			return nil
+		}
+		group := ownGroup(c.tenant.Name(), name, kernel.Classic)
+		group.Creator = c.declarer()
+		return ch.createTopic(&kernel.Topic{
+			Name: name, Partitions: 1, Retention: kernel.RetainDay, Isolated: ch.isolates(c, name),
+			ExpiresAt: s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond),
+		}, group)
+	})
+	if kernel.CodeOf(err) == kernel.CodeLimit {
+		return nil // as at the limit of provisional queues
+	}
+	return err
+}
+
+// KeepAsLog makes a temporary topic permanent before a Kafka producer writes to it. The caller
+// checks permissions. Errors: CodeNotFound.
+func (c *Client) KeepAsLog(name string) error {
+	return c.change(func(ch *change) error {
+		t, ok := ch.topic(name)
+		if !ok {
+			return NoTopic(name)
+		}
+		if IsTemporary(t) {
+			ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
+		}
+		return nil
+	})
+}
+
+// NeedsFetchMark reports whether MarkFetched would change t.
+func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched && durable(t) }
+
+// MarkFetched sets kernel.Topic.Fetched on topics that a Kafka consumer reads, and makes
+// provisional ones permanent. It ignores missing topics. The caller checks permissions.
+func (c *Client) MarkFetched(ids []kernel.TopicID) error {
+	ctx, cancel := context.WithTimeout(c.s.ctx, syncTimeout)
+	defer cancel()
+	return updateEach(ctx, c.s, c.tenant, ids, func(ch *change, id kernel.TopicID) {
+		if t, ok := ch.state.TopicByID(id); ok && NeedsFetchMark(t) {
+			ch.lock(lockTopic, t.Name)
+			next := *t
+			next.Fetched = true
+			next.ExpiresAt = time.Time{}
+			ch.add(catalog.PutTopic{Topic: next})
+		}
+	})
+}

@@ -1,0 +1,113 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+// Policies lists the policies and operator policies of all tenants, by tenant
+// and name, policies first.
+func (s *Service) Policies() []kernel.Policy {
+	var list []kernel.Policy
+	s.view.State().Policies(func(p *kernel.Policy) { list = append(list, *p) })
+	slices.SortStableFunc(list, func(x, y kernel.Policy) int {
+		order := func(p *kernel.Policy) int {
+			if p.Operator {
+				return 1
+			}
+			return 0
+		}
+		return cmp.Or(cmp.Compare(x.Tenant, y.Tenant), order(&x)-order(&y), cmp.Compare(x.Name, y.Name))
+	})
+	return list
+}
+
+// Policy returns a policy, or operator policy: CodeNotFound.
+func (s *Service) Policy(tenant string, operator bool, name string) (kernel.Policy, error) {
+	if p, ok := s.view.State().Policy(tenant, operator, name); ok {
+		return *p, nil
+	}
+	return kernel.Policy{}, noPolicy(tenant, name)
+}
+
+func noPolicy(tenant, name string) error {
+	return kernel.Errorf(kernel.CodeNotFound, "policy", name, "there is no policy '%s' in vhost '%s'", name, tenant)
+}
+
+// CheckPolicy returns CodeInvalid, or CodeInvalidName, unless p can be put.
+func CheckPolicy(p *kernel.Policy) error { return policy.Check(p) }
+
+// PutPolicy creates or replaces a policy. On return it is durable and applied by every reachable
+// leader. Errors: CodeInvalid, CodeInvalidName, CodeNotFound (tenant), CodeLimit.
+func (s *Service) PutPolicy(ctx context.Context, p kernel.Policy) error {
+	return s.PutPolicies(ctx, p.Tenant, []kernel.Policy{p})
+}
+
+// PutPolicies is PutPolicy for policies of one tenant. It puts all of them or none.
+func (s *Service) PutPolicies(ctx context.Context, tenant string, policies []kernel.Policy) error {
+	ops := make([]catalog.Op, len(policies))
+	for i, p := range policies {
+		p.Definition = slices.Clone(p.Definition)
+		policy.Sort(p.Definition)
+		if err := policy.Check(&p); err != nil {
+			return err
+		}
+		ops[i] = catalog.PutPolicy{Policy: p}
+	}
+	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
+		totals := policyTotals(state, tenant)
+		for i := range policies {
+			if err := totals.Put(&policies[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// PolicyTotals checks the limits on all policies of one tenant.
+type PolicyTotals = policy.Totals
+
+// PolicyTotals returns the totals of a tenant's current policies. The caller owns the result.
+func (s *Service) PolicyTotals(tenant string) *PolicyTotals {
+	return policyTotals(s.view.State(), tenant)
+}
+
+func policyTotals(state *catalog.State, tenant string) *PolicyTotals {
+	totals := new(PolicyTotals)
+	state.PoliciesOf(tenant, func(p *kernel.Policy) { _ = totals.Put(p) }) // stored policies are within the limits
+	return totals
+}
+
+// DropPolicy deletes a policy or operator policy and updates the objects it matched.
+// Errors: CodeNotFound.
+func (s *Service) DropPolicy(ctx context.Context, tenant string, operator bool, name string) error {
+	ops := []catalog.Op{catalog.DropPolicy{Tenant: tenant, Operator: operator, Name: name}}
+	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
+		if _, ok := state.Policy(tenant, operator, name); !ok {
+			return noPolicy(tenant, name)
+		}
+		return nil
+	})
+}
+
+// changePolicies commits ops if check allows them, and waits for the leaders.
+func (s *Service) changePolicies(ctx context.Context, tenant string, ops []catalog.Op, check func(*catalog.State) error) error {
+	err := s.updateTenant(ctx, tenant, func(tx *controller.Tx, t *kernel.Tenant) error {
+		if t == nil {
+			return NoTenant(tenant)
+		}
+		tx.Add(ops...)
+		return check(tx.State)
+	})
+	if err == nil {
+		s.syncAll(ctx)
+	}
+	return err
+}

@@ -1,0 +1,201 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// QueueInfo is the state of a queue's group.
+type QueueInfo struct {
+	Name      string
+	Type      kernel.QueueType // Classic if undeclared
+	Ready     int64            // records available to consumers
+	Held      int64            // delivered and not settled
+	Consumers int              // without pull consumers
+}
+
+// Address resolves a queue name or share address to a group address.
+func (c *Client) Address(name string) (kernel.ShareGroupAddress, error) {
+	if !kernel.IsShare(name) {
+		return kernel.QueueAddress(c.tenant.Name(), name), nil
+	}
+	addr, _, err := kernel.ParseShare(c.tenant.Name(), name)
+	if err != nil {
+		return addr, err
+	}
+	return c.resolveQueue(c.s.view.State(), addr), nil
+}
+
+// TopicOf returns the topic of an address, without checking permissions. Errors: CodeNotFound,
+// CodeLocked.
+func (c *Client) TopicOf(addr kernel.ShareGroupAddress) (*routing.Topic, error) {
+	t, ok := c.tenant.Table().Topic(addr.Kind, addr.Topic)
+	if !ok {
+		return nil, NoQueue(addr.Tenant, addr.Topic)
+	}
+	return t, c.checkOwner(t.Topic)
+}
+
+// group returns the share group that a client named. Errors: CodeNotFound, CodeLocked,
+// CodeUnavailable.
+func (c *Client) group(ctx context.Context, name string, addr kernel.ShareGroupAddress) (shareGroup, error) {
+	g, ok, err := c.s.currentGroup(ctx, addr)
+	if err != nil {
+		return g, err
+	}
+	if g.topic == nil || c.tenant.Dropped() {
+		return g, NoQueue(addr.Tenant, addr.Topic)
+	}
+	if err := c.checkOwner(g.topic); err != nil || ok {
+		return g, err
+	}
+	return g, NoQueue(addr.Tenant, name)
+}
+
+// Queue returns the state of a queue or share address on which the user has any permission.
+// Errors: CodeNotFound, CodeLocked, CodeAccessRefused, CodeUnavailable.
+func (c *Client) Queue(name string) (info QueueInfo, err error) {
+	if err := c.AllowAny(KindQueue, name); err != nil {
+		return info, err
+	}
+	err = c.call(func(ctx context.Context) error {
+		addr, err := c.Address(name)
+		if err == nil {
+			info, err = c.queueInfo(ctx, name, addr)
+		}
+		return err
+	})
+	return info, err
+}
+
+// queueInfo returns the state of a queue for a declare, which restarts x-expires.
+func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGroupAddress) (QueueInfo, error) {
+	g, err := c.group(ctx, name, addr)
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	n, err := c.s.count(ctx, g, true)
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	return QueueInfo{Name: name, Type: metacache.QueueType(g.topic, g.ShareGroup), Ready: n.Ready, Held: n.Held, Consumers: int(n.Consumers)}, nil
+}
+
+// DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
+// see Service.PreviewDeletion. A missing queue is not an error. ifUnused and ifEmpty fail with
+// CodePrecondition.
+func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty bool) (ready int64, err error) {
+	addr, err := c.Address(name)
+	if err = cmp.Or(err, c.Allow(kernel.Configure, KindQueue, name)); err != nil {
+		return 0, err
+	}
+	err = c.call(func(ctx context.Context) error {
+		g, ok, err := c.s.currentGroup(ctx, addr)
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return c.s.update(ctx, c.tenant, func(*change) error { return nil }) // another client may be deleting it
+		}
+		if err := c.checkOwner(g.topic); err != nil {
+			return err
+		}
+		resp, err := c.s.closeGroup(ctx, g, ifUnused, ifEmpty)
+		switch {
+		case err != nil:
+			return err
+		case resp.InUse:
+			return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' in use", name, addr.Tenant)
+		case resp.NotEmpty:
+			return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' not empty", name, addr.Tenant)
+		}
+		ready = resp.Counts.GetReady()
+		err = c.s.drop(ctx, c.tenant, g, func(ch *change, g shareGroup) {
+			if addr.IsOwn() {
+				ch.addTombstone(addr.Topic)
+			}
+			ch.dropQueue(g)
+		})
+		if ownedBy(g.topic, c.id) {
+			return err // not audited: an exclusive queue is private and often serves a single request
+		}
+		return c.Audited("queue.delete", name, err)
+	})
+	return ready, err
+}
+
+// drop deletes a share group through fn, unless it is gone, and waits until its consumers have ended.
+func (s *Service) drop(ctx context.Context, tenant *metacache.Tenant, g shareGroup, fn func(*change, shareGroup)) error {
+	err := s.update(ctx, tenant, func(ch *change) error {
+		if g, ok := ch.current(g); ok {
+			fn(ch, g)
+		}
+		return nil
+	})
+	if err == nil {
+		s.sync(ctx, g.topic.Location, g.Topic)
+	}
+	return err
+}
+
+// withQueue calls fn with a queue that the user may read.
+func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) error) error {
+	return c.call(func(ctx context.Context) error {
+		addr, err := c.Address(name)
+		if err = cmp.Or(err, c.AllowGroup(addr)); err != nil {
+			return err
+		}
+		g, err := c.group(ctx, name, addr)
+		if err != nil {
+			return err
+		}
+		return closedIfMissing(fn(ctx, g))
+	})
+}
+
+// PurgeQueue discards the ready records of a queue's group and returns their number. They stay
+// readable until retention deletes them.
+func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
+	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
+		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
+			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
+		}
+		progress, err := c.s.ops(g).Progress(ctx, g.ref())
+		if err != nil {
+			return err
+		}
+		req := &datagrouppb.PurgeRequest{Group: g.ref(), Below: make(map[int32]int64)}
+		for _, p := range progress.Partitions {
+			req.Below[p.Partition] = p.End
+		}
+		resp, err := c.s.ops(g).Purge(ctx, req)
+		purged = resp.GetPurged()
+		return c.Audited("queue.purge", name, err)
+	})
+	return purged, err
+}
+
+// RewindGroup moves a queue's position in all partitions, backward or forward. Earlier
+// records count as settled and later ones are redelivered. Consumers stay, but acks of
+// in-flight deliveries are ignored. It needs read and configure permission. Errors:
+// CodeNotFound, CodeAccessRefused, CodeInvalid.
+func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position) error {
+	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
+		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
+	}
+	return c.withQueue(name, func(ctx context.Context, g shareGroup) error {
+		if err := c.allowRewind(g.Address); err != nil {
+			return err
+		}
+		// A repeated rewind to the end would skip the records published in between.
+		_, err := c.s.ops(g).Rewind(ctx, &datagrouppb.RewindRequest{Group: g.ref(), To: kernelpb.NewPosition(to)}, rpc.Once)
+		return err
+	})
+}

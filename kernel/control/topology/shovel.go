@@ -1,0 +1,17 @@
+package topology
+
+import "github.com/trivium-mq/trivium/kernel/rules/metacache"
+
+// ShovelPrefix begins the keys of shovels in the catalog's generic table.
+const ShovelPrefix = "shovel/"
+
+// ShovelKey returns the key of a shovel. With an empty name it is the prefix of a tenant's shovels,
+// which are deleted with the tenant.
+func ShovelKey(tenant, name string) string { return ShovelPrefix + tenant + "\x00" + name }
+
+// Operator is Actor for the operator, who has all permissions.
+func (s *Service) Operator(tenant *metacache.Tenant) *Client {
+	c := s.Actor(tenant, "")
+	c.operator = true
+	return c
+}

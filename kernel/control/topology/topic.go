@@ -1,0 +1,304 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// MaxPartitions is the default of Limits.Partitions.
+const MaxPartitions = 1000
+
+// TopicSpec asks for a log topic.
+type TopicSpec struct {
+	Name       string
+	Partitions int32
+	Retention  kernel.Retention
+	Config     kernel.TopicConfig // validated, and already reflected in Retention; see kernel.Topic.Configure
+}
+
+// CreateTopic creates a topic. Errors: CodeExists, CodeInvalidName, CodeInvalid,
+// CodeAccessRefused, CodeLimit, CodePrecondition (a policy names a data group for a spread topic).
+func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic, err error) {
+	if err := cmp.Or(kernel.CheckNewTopicName(spec.Name), c.Allow(kernel.Configure, KindTopic, spec.Name)); err != nil {
+		return nil, err
+	}
+	if err := c.checkPartitions(spec); err != nil {
+		return nil, err
+	}
+	err = c.change(func(ch *change) error {
+		if _, ok := ch.topic(spec.Name); ok {
+			return kernel.Errorf(kernel.CodeExists, "topic", spec.Name, "the topic exists")
+		}
+		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: ch.isolates(c, spec.Name)}
+		// An operator imports definitions, in which the policy may be newer than the topic.
+		if id, _ := ch.requestedGroup(t); id != 0 && t.Config.Spreads() && !c.operator {
+			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
+				"%s=%s conflicts with a policy that sets %s=%d", kernel.Placement, kernel.PlacementSpread, policy.DataGroup, id)
+		}
+		return ch.createTopic(t)
+	})
+	c.auditCreation("topic.create", spec.Name, nil, err)
+	if err != nil {
+		return nil, err
+	}
+	c.s.syncTopic(c.s.ctx, t)
+	return t, nil
+}
+
+func (c *Client) checkPartitions(spec TopicSpec) error {
+	if limit := c.s.cfg.Limits.Partitions; spec.Partitions < 1 || int(spec.Partitions) > limit {
+		return kernel.Errorf(kernel.CodeInvalid, "topic", spec.Name, "the number of partitions must be between 1 and %d", limit)
+	}
+	return nil
+}
+
+// AutoCreateTopic returns a topic, creating it with the default settings if missing. It
+// returns CodeNotFound if auto-creation is off, and otherwise CreateTopic's errors.
+func (c *Client) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error) {
+	if t, ok := c.Topic(name); ok {
+		return t, nil
+	}
+	s := &c.s.cfg
+	if !s.AutoCreateTopics {
+		return nil, NoTopic(name)
+	}
+	t, err := c.CreateTopic(ctx, TopicSpec{Name: name, Partitions: s.AutoCreatePartitions, Retention: kernel.RetainWeek})
+	if kernel.CodeOf(err) == kernel.CodeExists {
+		if t, ok := c.Topic(name); ok {
+			return t, nil
+		}
+	}
+	return t, err
+}
+
+// changeTopic replaces a topic that Kafka clients can see by the result of fn, unless that is
+// nil. It needs configure permission.
+func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kernel.Topic, error)) error {
+	if err := c.Allow(kernel.Configure, KindTopic, name); err != nil {
+		return err
+	}
+	var next *kernel.Topic
+	err := c.change(func(ch *change) (err error) {
+		next = nil
+		t, ok := ch.topic(name)
+		if !ok || !IsLog(t) {
+			return NoTopic(name)
+		}
+		next, err = fn(t)
+		if next != nil {
+			ch.add(catalog.PutTopic{Topic: *next})
+		}
+		return err
+	})
+	if next == nil {
+		return err
+	}
+	if err == nil {
+		c.s.syncTopic(c.s.ctx, next)
+	}
+	return c.Audited(action, name, err)
+}
+
+// AddPartitions grows a topic to count partitions, or only checks that it could if
+// dryRun is set. Existing share groups read the new partitions from their start. Errors:
+// CodeAccessRefused, CodeNotFound, CodeLocked, CodeInvalid (count is not above the current
+// one, or above the limit) and CodePrecondition (the topic was created as a queue).
+func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
+	return c.changeTopic(name, "topic.add_partitions", func(t *kernel.Topic) (*kernel.Topic, error) {
+		switch limit := c.s.cfg.Limits.Partitions; {
+		case t.Queue != nil && !t.Log:
+			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order")
+		case count <= t.Partitions:
+			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", name, "the topic already has %d partitions; the count can only increase", t.Partitions)
+		case int(count) > limit:
+			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", name, "too many partitions (limit %d)", limit)
+		case dryRun:
+			return nil, nil
+		}
+		next := *t
+		next.Partitions = count
+		if t.Spread != nil {
+			next.Spread = spread(c.s.view.State(), t.Spread, count)
+		}
+		return &next, nil
+	})
+}
+
+// DeleteTopic deletes a topic with all its groups. Errors: CodeNotFound, CodeLocked, and
+// CodePrecondition while an owner group prevents it.
+func (c *Client) DeleteTopic(_ context.Context, name string) error {
+	if err := c.Allow(kernel.Configure, KindTopic, name); err != nil {
+		return err
+	}
+	return c.call(func(ctx context.Context) error {
+		state := c.s.view.State()
+		t, ok := state.Topic(c.tenant.Name(), kernel.Plain, name)
+		if !ok || !durable(t) {
+			return NoTopic(name)
+		}
+		if err := cmp.Or(c.checkOwner(t), checkUnowned(state, t, nil, false)); err != nil {
+			return err
+		}
+		closed, err := c.closeTopic(ctx, state, t)
+		if err != nil {
+			return err
+		}
+		err = c.s.update(ctx, c.tenant, func(ch *change) error {
+			ch.lock(lockTopic, name)
+			ch.tx.Add(catalog.DropTopic{ID: t.ID})
+			return checkUnowned(ch.state, t, closed, true)
+		})
+		if err == nil {
+			c.s.syncTopic(ctx, t)
+		}
+		if err == errClosed {
+			return err
+		}
+		return c.Audited("topic.delete", name, err)
+	})
+}
+
+// checkUnowned returns CodePrecondition if an owner group prevents a topic's deletion. Any
+// additional group does, because it would miss later publishes. With final set, an own group
+// other than the closed one gives errClosed, so that its backlog is checked too.
+func checkUnowned(s *catalog.State, t *kernel.Topic, closed *catalog.ShareGroup, final bool) (err error) {
+	s.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
+		switch {
+		case !g.Owner || err != nil:
+		case g.Route != nil:
+			err = topicInUse(t, "route '"+g.Route.Name+"' reads it")
+		case !g.Address.IsOwn():
+			err = topicInUse(t, "group "+g.Address.String()+" reads it")
+		case closed != nil && closed.Created == g.Created:
+		case s.Holders(t.ID, g.Address.Group) > 0:
+			err = topicInUse(t, "the topic is a queue with consumers")
+		case final:
+			err = errClosed
+		}
+	})
+	return err
+}
+
+func topicInUse(t *kernel.Topic, why string) error {
+	return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "%s", why)
+}
+
+// closeTopic flushes the dead letters of a topic's groups. If its own group is an owner, it
+// closes and returns that group, or fails while the group has consumers or unsettled records.
+func (c *Client) closeTopic(ctx context.Context, s *catalog.State, t *kernel.Topic) (own *catalog.ShareGroup, err error) {
+	s.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
+		if g.Owner {
+			own = g
+		} else if err == nil {
+			err = c.s.flushDeadLetters(ctx, shareGroup{g, t, s.Revision()})
+		}
+	})
+	if own == nil || err != nil {
+		return nil, err
+	}
+	resp, err := c.s.closeGroup(ctx, shareGroup{own, t, s.Revision()}, true, true)
+	switch {
+	case resp.GetInUse():
+		err = topicInUse(t, "the topic is a queue with consumers")
+	case resp.GetNotEmpty():
+		err = topicInUse(t, "the topic is a queue with unacknowledged messages")
+	}
+	return own, err
+}
+
+// DeleteRecords deletes the records of a partition below offset, or all if offset is negative,
+// and returns the new start offset. Like deleting the topic, it needs configure permission.
+// Errors: CodeNotFound, CodeAccessRefused, CodeOutOfRange, CodeNotAllowed (the cleanup policy
+// does not delete).
+func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition int32, offset int64) (start int64, err error) {
+	t, err := c.FindTopicByID(id)
+	if err != nil {
+		return 0, err
+	}
+	if err := c.Allow(kernel.Configure, KindTopic, t.Name); err != nil {
+		return 0, err
+	}
+	if partition < 0 || partition >= t.Partitions {
+		return 0, kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "partition %d does not exist", partition)
+	}
+	if !t.Config.Deletes() {
+		return 0, kernel.Errorf(kernel.CodeNotAllowed, "topic", t.Name, "%s does not include delete", kernel.CleanupPolicy)
+	}
+	resp, err := c.s.cfg.Groups.Ops(t.LocationOf(partition)).DeleteRecords(ctx, &datagrouppb.DeleteRecordsRequest{
+		Partition: &datagrouppb.TopicPartition{Topic: id[:], Index: partition}, Revision: c.s.view.State().Revision(), Offset: offset,
+	}, rpc.Once)
+	return resp.GetStart(), c.Audited("topic.delete_records", t.Name, err)
+}
+
+// IsLog reports whether Kafka clients can see a topic: it is plain, durable and visible.
+func IsLog(t *kernel.Topic) bool { return t.Kind == kernel.Plain && durable(t) && t.Visible() }
+
+func shown(t *routing.Topic, ok bool) (*kernel.Topic, bool) {
+	if !ok || !IsLog(t.Topic) {
+		return nil, false
+	}
+	return t.Topic, true
+}
+
+// Topic returns a plain, durable, visible topic by name.
+func (c *Client) Topic(name string) (*kernel.Topic, bool) {
+	t, ok := c.tenant.Table().Topic(kernel.Plain, name)
+	return shown(t, ok)
+}
+
+// TopicByID returns a topic by UUID.
+func (c *Client) TopicByID(id kernel.TopicID) (*kernel.Topic, bool) {
+	t, ok := c.tenant.Table().TopicByID(id)
+	return shown(t, ok)
+}
+
+// FindTopicByID is TopicByID, or CodeNotFound.
+func (c *Client) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
+	if t, ok := c.TopicByID(id); ok {
+		return t, nil
+	}
+	return nil, NoTopic(id.String())
+}
+
+// Topics lists by name the plain, durable, visible topics on which the user has any
+// permission.
+func (c *Client) Topics() []*kernel.Topic {
+	var list []*kernel.Topic
+	c.tenant.Table().Topics(func(t *routing.Topic) {
+		if kt, ok := shown(t, true); ok && c.MayAny(KindTopic, kt.Name) {
+			list = append(list, kt)
+		}
+	})
+	return list
+}
+
+// producerBlock is the number of producer IDs that one commit reserves.
+const producerBlock = 1000
+
+// NewProducerID returns a Kafka producer ID that is unique in the cluster.
+func (c *Client) NewProducerID(ctx context.Context) (int64, error) { return c.s.NewProducerID(ctx) }
+
+// NewProducerID is Client.NewProducerID for the kernel's own use.
+func (s *Service) NewProducerID(context.Context) (int64, error) {
+	p := &s.producers
+	ctx, cancel := s.changeContext()
+	defer cancel()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.next == p.end {
+		res, err := s.cfg.Controller.Do(ctx, catalog.TakeProducers{Count: producerBlock})
+		if err != nil {
+			return 0, err
+		}
+		p.next, p.end = res.Producers, res.Producers+producerBlock
+	}
+	p.next++
+	return p.next - 1, nil
+}

@@ -1,0 +1,163 @@
+package httpauth
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+)
+
+func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *Backend {
+	t.Helper()
+	s := httptest.NewServer(service)
+	t.Cleanup(s.Close)
+	cfg := Config{
+		UserURL: s.URL + "/user", VHostURL: s.URL + "/vhost", ResourceURL: s.URL + "/resource", TopicURL: s.URL + "/topic",
+		Timeout: time.Minute, CacheTTL: time.Hour, CacheEntries: 4,
+	}
+	change(&cfg)
+	b, err := New(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+var readQueue = auth.Question{User: "u", Tenant: "/", Resource: auth.ResourceQueue, Action: kernel.Read, Name: "q"}
+
+// The parameters are those in the README of rabbitmq_auth_backend_http.
+func TestRequestsHaveRabbitMQsParameters(t *testing.T) {
+	for _, method := range []string{"GET", "POST"} {
+		seen := make(chan string, 1)
+		b := newBackend(t, func(w http.ResponseWriter, r *http.Request) {
+			_ = r.ParseForm()
+			seen <- r.Method + " " + r.URL.Path + "?" + r.Form.Encode()
+			_, _ = io.WriteString(w, "allow management monitoring\n")
+		}, func(c *Config) { c.UseGet = method == "GET" })
+		check := func(want string) {
+			t.Helper()
+			if got := <-seen; got != method+" "+want {
+				t.Errorf("request = %s, want %s %s", got, method, want)
+			}
+		}
+		claims, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: "a&b"})
+		if err != nil || fmt.Sprint(claims.Tags) != "[management monitoring]" {
+			t.Fatalf("claims = %v, %v; want two tags", claims, err)
+		}
+		check("/user?password=a%26b&username=u")
+		for want, q := range map[string]auth.Question{
+			"/vhost?ip=192.0.2.1&tags=a+b&username=u&vhost=v": {
+				User: "u", Tags: "a b", Tenant: "v", Resource: auth.ResourceTenant, Address: netip.MustParseAddr("192.0.2.1"),
+			},
+			"/resource?name=q&permission=read&resource=queue&tags=&username=u&vhost=%2F": readQueue,
+			"/topic?name=x&permission=write&resource=topic&routing_key=a.b&tags=&username=u&variable_map.client_id=c&variable_map.username=u&variable_map.vhost=v&vhost=v": {
+				User: "u", Tenant: "v", ClientID: "c", Resource: auth.ResourceTopic, Action: kernel.Write, Name: "x", Key: "a.b",
+			},
+		} {
+			if !allows(b, q, false) {
+				t.Errorf("%+v is denied, want allowed", q)
+			}
+			check(want)
+		}
+	}
+}
+
+func TestFailuresDeny(t *testing.T) {
+	for name, service := range map[string]http.HandlerFunc{
+		"status":     func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "allow", http.StatusInternalServerError) },
+		"empty":      func(http.ResponseWriter, *http.Request) {},
+		"other word": func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "allowance exceeded") },
+		"too long": func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, "allow "+strings.Repeat("a", maxAnswer))
+		},
+		"timeout": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"redirect": func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/other" {
+				http.Redirect(w, r, "/other", http.StatusTemporaryRedirect)
+			}
+			_, _ = io.WriteString(w, "allow")
+		},
+	} {
+		b := newBackend(t, service, func(c *Config) {
+			c.UseGet = true
+			c.Timeout = 100 * time.Millisecond
+		})
+		_, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: "secret"})
+		if kernel.CodeOf(err) != kernel.CodeUnavailable || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: login error = %v, want CodeUnavailable without the password", name, err)
+		}
+		if allows(b, readQueue, false) || allows(b, readQueue, true) {
+			t.Errorf("%s: the permission is allowed, want denied", name)
+		}
+	}
+}
+
+func TestCacheIsBoundedAndComparesPasswords(t *testing.T) {
+	var requests atomic.Int32
+	b := newBackend(t, func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
+		verdict := "allow"
+		if r.FormValue("password") == "wrong" {
+			verdict = "deny"
+		}
+		_, _ = io.WriteString(w, verdict)
+	}, func(*Config) {})
+	for _, password := range []string{"right", "right", "wrong"} {
+		if _, err := b.Authenticate(t.Context(), &auth.Credentials{User: "u", Password: password}); (err == nil) != (password == "right") {
+			t.Errorf("login with the %s password: error %v", password, err)
+		}
+		allows(b, readQueue, false)
+	}
+	if got := requests.Load(); got != 3 {
+		t.Errorf("got %d requests, want one for each password and one for the permission", got)
+	}
+	for i := range 10 {
+		q := readQueue
+		q.Name = fmt.Sprint(i)
+		allows(b, q, false)
+	}
+	if got := b.answers.Len(); got != 4 {
+		t.Errorf("the cache has %d entries, want 4", got)
+	}
+}
+
+// While the service hangs, a shared caller gets the last answer or a denial. It would otherwise wait
+// for an hour.
+func TestSharedCallersDoNotWaitForAHangingService(t *testing.T) {
+	var hang atomic.Bool
+	b := newBackend(t, func(w http.ResponseWriter, _ *http.Request) {
+		if hang.Load() {
+			<-t.Context().Done()
+			return
+		}
+		_, _ = io.WriteString(w, "allow")
+	}, func(c *Config) {
+		c.Timeout = time.Hour
+		c.CacheTTL = -1
+	})
+	allows(b, readQueue, false)
+	hang.Store(true)
+	if !allows(b, readQueue, true) {
+		t.Error("an earlier permission is denied, want the last answer")
+	}
+	for i := range 10 * maxBackground {
+		q := readQueue
+		q.Name = fmt.Sprint(i)
+		if allows(b, q, true) {
+			t.Fatalf("queue %s is allowed without an answer", q.Name)
+		}
+	}
+}
+
+func allows(b *Backend, q auth.Question, shared bool) bool {
+	allowed, _ := b.Decide(q, shared)
+	return allowed
+}

@@ -1,0 +1,187 @@
+package users
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+)
+
+// Authenticate is Identify for a user name and password.
+func (m *Manager) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
+	return m.Identify(ctx, auth.Credentials{Tenant: tenant, User: user, Password: password, Remote: remote})
+}
+
+// leaseTimeout is how long a client's login waits for the node's lease.
+const leaseTimeout = 10 * time.Second
+
+// awaitLease waits until the local users and permissions are known to be current.
+func (m *Manager) awaitLease(ctx context.Context) error {
+	if m.current() {
+		return nil
+	}
+	ctx, stop := m.untilStop(ctx)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
+	defer cancel()
+	select {
+	case <-m.bootstrapped:
+		if m.cfg.Controller.AwaitLease(ctx) == nil {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errNoLease
+}
+
+// current reports whether the node has started and holds a lease.
+func (m *Manager) current() bool {
+	select {
+	case <-m.bootstrapped:
+		return m.cfg.Controller.HasLease()
+	default:
+		return false
+	}
+}
+
+var errNoLease = kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot verify the login: this node is starting or cannot reach a majority of the cluster")
+
+// splitUser takes the tenant out of "tenant:user", at the last colon, as
+// RabbitMQ does.
+func splitUser(tenant, user string) (string, string) {
+	if tenant != "" {
+		return tenant, user
+	}
+	if i := strings.LastIndexByte(user, ':'); i >= 0 {
+		return user[:i], user[i+1:]
+	}
+	return kernel.DefaultTenant, user
+}
+
+// checkPassword returns the local user with a password. remote is used for guest's loopback rule
+// and for throttling. The user must not be modified.
+func (m *Manager) checkPassword(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
+	a := m.logins
+	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Timeout(), errTooManyLogins)
+	defer late()
+	attempt, err := beginAttempt(ctx, a.throttle, user, remote)
+	if err != nil {
+		return nil, err
+	}
+	var u *kernel.User
+	if mayComeFrom(user, remote) {
+		u, _ = m.Directory().User(user)
+	}
+	verdict, err := a.verifier.Check(ctx, u, password)
+	switch {
+	case err != nil && verdict == auth.Wrong && (u != nil || m.current()):
+		// A client that gives up has still learned that the password is not the right one.
+		_ = a.failed(ctx, attempt, user, remote)
+		return nil, errLoginCut(ctx, err)
+	case err != nil:
+		attempt.Cancel()
+		return nil, errLoginCut(ctx, err)
+	case verdict == auth.Right:
+		attempt.Succeed()
+		return u, nil
+	}
+	if !m.current() && mayComeFrom(user, remote) {
+		if u == nil {
+			attempt.Cancel()
+		} else {
+			attempt.Fail(ctx) // it may be a guess
+		}
+		return nil, errNoLease
+	}
+	return nil, a.failed(ctx, attempt, user, remote)
+}
+
+// untilStop returns a context that also ends when the manager stops.
+func (m *Manager) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(m.ctx, cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
+// beginAttempt waits out the delay imposed by earlier failures.
+func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, remote net.Addr) (*auth.Attempt, error) {
+	attempt, err := throttle.Begin(ctx, user, remote)
+	if err == nil || kernel.CodeOf(err) == kernel.CodeLimit {
+		return attempt, err
+	}
+	return nil, errLoginCut(ctx, err)
+}
+
+// errTooManyLogins means that a login timed out in the queue.
+var errTooManyLogins = errors.New("too many concurrent logins")
+
+func errLoginCut(ctx context.Context, err error) error {
+	if errors.Is(context.Cause(ctx), errTooManyLogins) {
+		return kernel.Errorf(kernel.CodeLimit, "", "", "%v", errTooManyLogins)
+	}
+	return kernel.Errorf(kernel.CodeUnavailable, "", "", "login canceled: %v", err)
+}
+
+// failed records a failed attempt and waits until the refusal may be sent.
+func (a *authenticator) failed(ctx context.Context, attempt *auth.Attempt, user string, remote net.Addr) error {
+	banned := attempt.Fail(ctx)
+	from := peerText(remote)
+	reason := "wrong user name or password"
+	if !mayComeFrom(user, remote) {
+		reason = "guest may connect only from localhost"
+	}
+	a.refusals.Info().Str("reason", reason).Str("user", shownName(user)).Str("peer", from).Msg("login refused")
+	if banned {
+		a.log.Warn().Str("peer", from).Msg("too many failed logins; temporarily blocking this address")
+	}
+	return refusedLogin(user)
+}
+
+// shownName truncates an untrusted name for logs and errors.
+func shownName(user string) string {
+	if len(user) > kernel.MaxName {
+		return user[:kernel.MaxName] + "..."
+	}
+	return user
+}
+
+// admit returns the local user that a certificate names.
+func (m *Manager) admit(user string, remote net.Addr) (*kernel.User, error) {
+	u, ok := m.Directory().User(user)
+	if !ok || !mayComeFrom(user, remote) {
+		return nil, refusedLogin(user)
+	}
+	return u, nil
+}
+
+func mayComeFrom(user string, remote net.Addr) bool {
+	return !auth.LoopbackOnly(user) || kernel.Loopback(remote)
+}
+
+func refusedLogin(user string) error {
+	return kernel.Errorf(kernel.CodeAccessRefused, "user", shownName(user), "wrong user name or password, or the user may not connect from this address")
+}
+
+// Anonymous admits a connection without credentials, if the settings allow
+// that from remote; else CodeAccessRefused.
+func (m *Manager) Anonymous(tenant string, remote net.Addr) (kernel.Identity, error) {
+	if tenant == "" {
+		tenant = kernel.DefaultTenant
+	}
+	if err := m.awaitLease(m.ctx); err != nil {
+		return kernel.Identity{}, err
+	}
+	user, near := m.cfg.AnonymousUser, false
+	if user == "" {
+		user, near = auth.DefaultUser, true
+	}
+	_, known := m.Directory().User(user)
+	if !m.cfg.Anonymous || !known || near && !kernel.Loopback(remote) {
+		return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required")
+	}
+	return kernel.Identity{User: user, Tenant: tenant, Anonymous: true}, nil
+}

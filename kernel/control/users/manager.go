@@ -1,0 +1,213 @@
+// Package users manages users and permissions, and authenticates clients.
+package users
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+// Config configures a Manager.
+type Config struct {
+	Controller *controller.Client
+	View       *metacache.View
+	// Secret signs login tokens and seeds the fake SCRAM keys that hide which users do not exist.
+	Secret []byte
+	// Anonymous admits clients without credentials: as guest from loopback, or as
+	// AnonymousUser, if set, from any address.
+	Anonymous     bool
+	AnonymousUser string
+	Logins        auth.ThrottleLimits
+	// Authenticators verify the clients that are not local users; see Identify.
+	Authenticators []auth.Link
+	// AwaitCaughtUp delays a Login on a node without a lease while its catalog catches up with
+	// a reachable leader. It may be nil.
+	AwaitCaughtUp func(context.Context) error
+	Now           func() time.Time
+	Log           zerolog.Logger
+	Audit         *audit.Log // may be nil
+}
+
+// Manager changes users and permissions and authenticates clients, on any node. It is safe for
+// concurrent use.
+type Manager struct {
+	ctx          context.Context
+	cfg          Config
+	logins       *authenticator
+	chain        []*link
+	bootstrapped chan struct{}
+}
+
+// NewManager returns a manager that works until ctx ends. Client logins wait for Bootstrap.
+func NewManager(ctx context.Context, cfg Config) *Manager {
+	m := &Manager{ctx: ctx, cfg: cfg, logins: newAuthenticator(cfg.Logins, cfg.Log), bootstrapped: make(chan struct{})}
+	for _, l := range cfg.Authenticators {
+		m.chain = append(m.chain, &link{Link: l, throttle: auth.NewThrottle(cfg.Logins)})
+	}
+	return m
+}
+
+// changeTimeout bounds a change. After it the outcome is unknown.
+const changeTimeout = 30 * time.Second
+
+// update commits a change of users or permissions. Such changes conflict with each other.
+func (m *Manager) update(ctx context.Context, fn func(tx *controller.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err := m.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+		tx.Lock("access")
+		return fn(tx)
+	})
+	return err
+}
+
+// commit commits operations that depend on no state.
+func (m *Manager) commit(ctx context.Context, ops ...catalog.Op) error {
+	return m.update(ctx, func(tx *controller.Tx) error {
+		tx.Add(ops...)
+		return nil
+	})
+}
+
+// LoginStats returns the counters of the throttle of local logins.
+func (m *Manager) LoginStats() *auth.ThrottleStats { return m.logins.throttle.Stats() }
+
+// authenticator verifies passwords and throttles failed logins. It is safe for
+// concurrent use.
+type authenticator struct {
+	verifier *auth.Verifier
+	throttle *auth.Throttle
+	counts   loginCounts
+	log      zerolog.Logger
+	refusals zerolog.Logger // sampled to refusalLines per minute
+}
+
+// refusalLines is how many refused logins are logged in a minute.
+const refusalLines = 60
+
+func newAuthenticator(l auth.ThrottleLimits, log zerolog.Logger) *authenticator {
+	return &authenticator{
+		verifier: auth.NewVerifier(), throttle: auth.NewThrottle(l), log: log,
+		refusals: log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
+	}
+}
+
+// Admin is the administrator named in the configuration.
+type Admin struct {
+	User string // if empty, the first start creates guest
+	// At most one of Password and PasswordHash is set; see UserSpec.
+	Password, PasswordHash string
+}
+
+// Directory returns an immutable snapshot of users and permissions.
+func (m *Manager) Directory() *auth.Directory { return m.cfg.View.Directory() }
+
+// Bootstrap creates the default tenant and user in a new cluster and applies the configured
+// administrator. Call it at startup until it succeeds.
+func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
+	var u *kernel.User
+	var guestDisabled bool
+	err := m.update(ctx, func(tx *controller.Tx) (err error) {
+		first := tx.State.Unclaimed()
+		if first {
+			tx.Add(catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant, Description: "Default virtual host"}})
+		}
+		if u, err = firstUser(tx.State, admin, first); err != nil {
+			return err
+		}
+		if u != nil {
+			tx.Add(catalog.PutUser{User: *u})
+			if _, known := tx.State.User(u.Name); !known && (first || hasTenant(tx.State, kernel.DefaultTenant)) {
+				tx.Add(catalog.PutPermission{Permission: kernel.Permission{
+					Tenant: kernel.DefaultTenant, User: u.Name, Configure: ".*", Write: ".*", Read: ".*",
+				}})
+			}
+		}
+		guestDisabled = m.disableGuest(tx, admin)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if u != nil && admin.User != "" {
+		m.cfg.Audit.Write(audit.Entry{Action: "user.set", By: audit.Configuration, Name: u.Name, Details: map[string]any{"tags": u.Tags}})
+	}
+	if guestDisabled {
+		m.cfg.Audit.Write(audit.Entry{Action: "user.disable", By: audit.Configuration, Name: auth.DefaultUser})
+		m.cfg.Log.Warn().Msg("disabled user guest because admin.user is set and guest had the default password; clients that use guest need other credentials")
+	}
+	close(m.bootstrapped)
+	return nil
+}
+
+func hasTenant(state *catalog.State, name string) bool {
+	_, ok := state.Tenant(name)
+	return ok
+}
+
+// firstUser returns the user to create or update at startup, or nil.
+func firstUser(state *catalog.State, admin Admin, first bool) (*kernel.User, error) {
+	switch {
+	case admin.User != "":
+		return configuredAdmin(state, admin)
+	case admin.Password != "" || admin.PasswordHash != "":
+		return nil, kernel.Errorf(kernel.CodeInvalid, "user", "", "admin.password is set but admin.user is not")
+	case first:
+		keys, err := auth.ScramKeys(auth.DefaultPassword)
+		return &kernel.User{
+			Name: auth.DefaultUser, Tags: []string{kernel.TagAdministrator}, Password: auth.SaltedHash(auth.DefaultPassword), Scram: keys,
+		}, err
+	}
+	return nil, nil
+}
+
+// configuredAdmin returns the configured administrator, or nil if the stored user
+// already matches.
+func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
+	spec := UserSpec{Name: admin.User}
+	if err := checkLocalName(admin.User); err != nil {
+		return nil, err
+	}
+	if admin.Password != "" {
+		spec.Password = &admin.Password
+	}
+	if admin.PasswordHash != "" {
+		spec.PasswordHash = &admin.PasswordHash
+	}
+	old, known := state.User(admin.User)
+	if !known && spec.Password == nil && spec.PasswordHash == nil {
+		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User, "admin.user requires admin.password or admin.password_hash")
+	}
+	if known && old.HasTag(kernel.TagAdministrator) && spec.PasswordHash == nil &&
+		(spec.Password == nil || len(old.Scram) > 0 && auth.CheckPassword(old.Password, admin.Password)) {
+		return nil, nil
+	}
+	u := kernel.User{Name: admin.User, Tags: []string{kernel.TagAdministrator}}
+	keep, err := spec.secret(&u)
+	if err != nil {
+		return nil, err
+	}
+	if known {
+		u.Tags, u.Quotas = old.Tags, old.Quotas
+		u.Roles = old.Roles
+		if !old.HasTag(kernel.TagAdministrator) {
+			u.Tags = append(slices.Clone(old.Tags), kernel.TagAdministrator)
+		}
+		if keep || u.Password == old.Password {
+			u.Password, u.Scram = old.Password, old.Scram
+			if old.HasTag(kernel.TagAdministrator) {
+				return nil, nil
+			}
+		}
+	}
+	return &u, nil
+}

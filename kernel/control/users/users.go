@@ -1,0 +1,239 @@
+package users
+
+import (
+	"cmp"
+	"context"
+	"runtime"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+// UserSpec describes a user. At most one of Password, PasswordHash and NoPassword is
+// set. With none, an existing user keeps the password, and a new user can log in only
+// with a certificate.
+type UserSpec struct {
+	Name     string
+	Tags     []string
+	Roles    *[]string // nil keeps those of an existing user
+	Password *string   // in clear; keys for SCRAM are derived from it
+	// PasswordHash is a hash as auth.ParseHash reads it: RabbitMQ's base64, or
+	// bcrypt. HashAlgorithm "" tells the algorithm by its form. Keys for SCRAM
+	// cannot be derived from one.
+	PasswordHash  *string
+	HashAlgorithm kernel.HashAlgorithm
+	NoPassword    bool
+	// Quotas replace the user's quotas of the same names.
+	Quotas kernel.Quotas
+}
+
+// Users lists the users by name.
+func (m *Manager) Users() []kernel.User {
+	var list []kernel.User
+	m.cfg.View.State().Users(func(u *kernel.User) { list = append(list, *u) })
+	return list
+}
+
+// User returns a user: CodeNotFound.
+func (m *Manager) User(name string) (kernel.User, error) {
+	if u, ok := m.cfg.View.State().User(name); ok {
+		return *u, nil
+	}
+	return kernel.User{}, noUser(name)
+}
+
+func noUser(name string) error {
+	return kernel.Errorf(kernel.CodeNotFound, "user", name, "no user '%s'", name)
+}
+
+// PasswordHash writes a user's password hash as UserSpec.PasswordHash reads it.
+func PasswordHash(u *kernel.User) string { return auth.FormatHash(u.Password) }
+
+// PutUser makes a user or replaces tags and password of the one of that name.
+// Open connections stay. It is durable when it returns. CodeInvalidName,
+// CodeInvalid.
+func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
+	return m.PutUsers(ctx, []UserSpec{spec})
+}
+
+// PutUsers is PutUser for several users in one commit. It puts all of them or none.
+func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
+	users := make([]kernel.User, len(specs))
+	keep := make([]bool, len(specs))
+	// Hashing is slow, so it runs outside the transaction and leaves half the CPUs to clients.
+	var hashing errgroup.Group
+	hashing.SetLimit(max(runtime.GOMAXPROCS(0)/2, 1))
+	for i := range specs {
+		hashing.Go(func() (err error) {
+			spec := &specs[i]
+			if err := cmp.Or(spec.Check(), spec.Quotas.Check(kernel.UserQuotas)); err != nil {
+				return err
+			}
+			users[i] = kernel.User{Name: spec.Name, Tags: slices.Clone(spec.Tags)}
+			keep[i], err = spec.secret(&users[i])
+			return err
+		})
+	}
+	if err := hashing.Wait(); err != nil {
+		return err
+	}
+	return m.update(ctx, func(tx *controller.Tx) error {
+		added := make(map[string]*kernel.User, len(users)) // tx.State does not show them
+		for i, u := range users {
+			old, ok := added[u.Name]
+			if !ok {
+				old, ok = tx.State.User(u.Name)
+			}
+			if ok {
+				u.Quotas = old.Quotas
+				u.Roles = old.Roles
+				if keep[i] || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
+					u.Password, u.Scram = old.Password, old.Scram
+				}
+			}
+			if roles := specs[i].Roles; roles != nil {
+				if err := checkRoles(tx.State, *roles); err != nil {
+					return err
+				}
+				u.Roles = slices.Compact(slices.Sorted(slices.Values(*roles)))
+			}
+			if len(specs[i].Quotas) > 0 {
+				u.Quotas = u.Quotas.With(specs[i].Quotas)
+			}
+			added[u.Name] = &u
+			tx.Add(catalog.PutUser{User: u})
+		}
+		return nil
+	})
+}
+
+// SetUserQuotas replaces a user's quotas by the result of change, which may be called more than
+// once. Errors: CodeNotFound, CodeInvalid.
+func (m *Manager) SetUserQuotas(ctx context.Context, name string, change func(kernel.Quotas) kernel.Quotas) error {
+	return m.update(ctx, func(tx *controller.Tx) error {
+		old, ok := tx.State.User(name)
+		if !ok {
+			return noUser(name)
+		}
+		u := *old
+		u.Quotas = change(u.Quotas)
+		tx.Add(catalog.PutUser{User: u})
+		return u.Quotas.Check(kernel.UserQuotas)
+	})
+}
+
+// secret sets the password of u. keep reports that spec has none.
+func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
+	given := 0
+	for _, is := range []bool{spec.Password != nil, spec.PasswordHash != nil, spec.NoPassword} {
+		if is {
+			given++
+		}
+	}
+	switch {
+	case given > 1:
+		return false, kernel.Errorf(kernel.CodeInvalid, "user", spec.Name, "password, password hash and no password exclude each other")
+	case spec.Password != nil:
+		if u.Password, err = auth.HashPassword(*spec.Password); err != nil {
+			return false, err
+		}
+		u.Scram, err = auth.ScramKeys(*spec.Password)
+		return false, err
+	case spec.PasswordHash != nil:
+		u.Password, err = auth.ParseHash(*spec.PasswordHash, spec.HashAlgorithm)
+		return false, err
+	}
+	return !spec.NoPassword, nil
+}
+
+// DropUser deletes a user with its permissions and sessions and closes its connections.
+// It does not protect the last administrator. Errors: CodeNotFound.
+func (m *Manager) DropUser(ctx context.Context, name string) error {
+	return m.update(ctx, func(tx *controller.Tx) error {
+		if _, ok := tx.State.User(name); !ok {
+			return noUser(name)
+		}
+		tx.Add(catalog.DropUser{Name: name})
+		return nil
+	})
+}
+
+// Check validates spec as PutUser does. Errors: CodeInvalidName, CodeInvalid.
+func (spec *UserSpec) Check() error {
+	if err := checkLocalName(spec.Name); err != nil {
+		return err
+	}
+	for _, tag := range spec.Tags {
+		if err := kernel.CheckName("tag", tag); err != nil {
+			return err
+		}
+	}
+	switch {
+	case spec.Password != nil:
+		return auth.ValidatePassword(*spec.Password)
+	case spec.PasswordHash != nil:
+		_, err := auth.ParseHash(*spec.PasswordHash, spec.HashAlgorithm)
+		return err
+	}
+	return nil
+}
+
+func checkLocalName(name string) error {
+	if kernel.IsExternal(name) {
+		return kernel.Errorf(kernel.CodeInvalidName, "user", shownName(name), "user names that begin with '%s' are reserved for external identities", kernel.ExternalPrefix)
+	}
+	return kernel.CheckName("user", name)
+}
+
+// LoopbackOnly reports whether user may log in only from this machine. Adapters refuse
+// such a user when a loopback connection may have been opened by a remote web page.
+func LoopbackOnly(user string) bool { return auth.LoopbackOnly(user) }
+
+// GuestAccess reports whether guest has the default password, and whether it
+// has permissions in any tenant.
+func GuestAccess(state *catalog.State) (defaultPassword, hasPermissions bool) {
+	return guestHasDefaultPassword(state), len(guestTenants(state)) > 0
+}
+
+func guestHasDefaultPassword(state *catalog.State) bool {
+	guest, ok := state.User(auth.DefaultUser)
+	return ok && auth.CheckPassword(guest.Password, auth.DefaultPassword)
+}
+
+// guestTenants returns the tenants in which guest has permissions.
+func guestTenants(state *catalog.State) (names []string) {
+	state.Tenants(func(t *kernel.Tenant) {
+		if _, ok := state.Permission(t.Name, auth.DefaultUser); ok {
+			names = append(names, t.Name)
+		}
+	})
+	return names
+}
+
+// disableGuest removes the password, tags and permissions of a guest that still has the
+// default password, once another administrator is configured. The user is kept, because
+// deleting it would discard its MQTT sessions and their queued messages.
+func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
+	if admin.User == "" || admin.User == auth.DefaultUser || !guestHasDefaultPassword(tx.State) {
+		return false
+	}
+	// A guest created or imported after the administrator is deliberate and must survive
+	// a restart. Only the built-in guest has both a SHA-256 hash and SCRAM keys.
+	guest, _ := tx.State.User(auth.DefaultUser)
+	_, adminExisted := tx.State.User(admin.User)
+	if builtIn := guest.Password.Algorithm == kernel.HashSHA256 && len(guest.Scram) > 0; adminExisted && !builtIn {
+		return false
+	}
+	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
+	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
+		for _, tenant := range guestTenants(tx.State) {
+			tx.Add(catalog.DropPermission{Tenant: tenant, User: auth.DefaultUser})
+		}
+	}
+	return true
+}

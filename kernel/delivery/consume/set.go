@@ -1,0 +1,157 @@
+// Package consume holds the consumers of a connection.
+//
+// A consumer joins a share group after package topology has authorized it. The package counts
+// its traffic and ends it when its user loses the permission to read. The data group's store
+// decides which consumer gets which record.
+package consume
+
+import (
+	"context"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// Set holds the consumers of one connection. It is safe for concurrent use.
+type Set struct {
+	client *topology.Client
+	groups *datagroup.Client
+	host   *leader.Host
+
+	mu        sync.Mutex
+	consumers kernel.Ordered[Consumer]
+}
+
+// NewSet returns an empty set whose consumers act with the permissions of client.
+func NewSet(client *topology.Client, groups *datagroup.Client, host *leader.Host) *Set {
+	return &Set{client: client, groups: groups, host: host}
+}
+
+// Join adds a consumer to a share group that the user may read. With opt.Create, a missing group
+// is created and lasts while it has consumers or subscriptions. Deliveries begin with the first
+// Credit. Errors: CodeNotFound, CodeAccessRefused, CodeLocked.
+func (s *Set) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (c *Consumer, err error) {
+	if opt.Replay.Applies(kernel.Classic) {
+		opt.Create = false // a group without consumers would hold back retention forever
+	}
+	spec := topology.JoinSpec{Address: addr, Create: opt.Create, FromStart: opt.FromStart}
+	err = s.client.AuthorizeJoin(spec, func(ctx context.Context, t topology.JoinTarget) error {
+		c, err = s.join(ctx, s.groups.Group(t.Location), t, opt, 0, to)
+		return err
+	})
+	return c, err
+}
+
+// JoinSession is Join for an attachment of an MQTT session, with opt.Session set. It neither
+// checks permissions nor creates the group; see topology.Service.Subscribe. Errors: CodeNotFound,
+// CodeAccessRefused (exclusive use), CodeLocked, CodeFenced.
+func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (c *Consumer, err error) {
+	opt.Create = false
+	spec := topology.JoinSpec{Address: addr, Subscribed: true}
+	err = s.client.AuthorizeJoin(spec, func(ctx context.Context, t topology.JoinTarget) error {
+		c, err = s.join(ctx, s.groups.Group(t.Location), t, opt, epoch, to)
+		return err
+	})
+	return c, err
+}
+
+// JoinInbox adds the consumer of an MQTT session's inbox, for the attachment with the given epoch.
+// It checks no permissions. The consumer reads no share group, so List and Close omit it, and the
+// caller must make it leave. Errors: CodeNotFound, CodeFenced, CodeUnavailable.
+func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, clientID string, epoch uint64, to kernel.Receiver) (datagroup.Consumer, error) {
+	c := &inboxConsumer{receiver: countingReceiver{Receiver: to, counters: s.client.Counters()}}
+	to = &c.receiver
+	if h, ok := c.receiver.Receiver.(kernel.Holder); ok {
+		to = countingHolder{&c.receiver, h}
+	}
+	var err error
+	c.Consumer, err = s.groups.Group(t.Location).Join(ctx, &datagroup.JoinRequest{
+		Topic: t.Topic, Revision: t.Revision, Options: kernel.ConsumerOptions{Session: clientID}, Connection: s.client.ID(), Epoch: epoch,
+	}, to)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// JoinShareGroup is topology.Client.OpenShareGroup followed by adding a consumer that receives
+// records through StartFetch. tag names it in listings. It returns CodeUnavailable unless this
+// node leads the group, and the consumer ends with that term.
+func (s *Set) JoinShareGroup(spec topology.ShareGroupSpec, tag string) (c *Consumer, err error) {
+	err = s.client.AuthorizeJoin(topology.JoinSpec{Kafka: &spec}, func(ctx context.Context, t topology.JoinTarget) error {
+		l, ok := s.host.Leader(t.Location)
+		if !ok {
+			return rpc.ErrNotLeader
+		}
+		c, err = s.join(ctx, l, t, kernel.ConsumerOptions{Fetches: true, Tag: tag}, 0, nil)
+		return err
+	})
+	return c, err
+}
+
+func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarget, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (*Consumer, error) {
+	c := &Consumer{set: s, counters: s.client.Counters(), address: t.Address, options: opt, kind: t.Type, location: t.Location}
+	c.SetPrefetch(opt.Prefetch)
+	if to != nil {
+		c.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
+		if h, ok := to.(kernel.Holder); ok {
+			to = countingHolder{c.receiver, h}
+		} else {
+			to = c.receiver
+		}
+	}
+	var err error
+	c.Consumer, err = at.Join(ctx, &datagroup.JoinRequest{
+		Topic: t.Topic, Group: t.Address.Group, Revision: t.Revision, Options: opt, Connection: s.client.ID(), Epoch: epoch,
+	}, to)
+	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
+		name := metacache.QueueName(t.Address)
+		return nil, kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, s.client.Tenant().Name())
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.consumers.Add(c)
+	return c, nil
+}
+
+func (s *Set) remove(c *Consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.consumers.Remove(c)
+}
+
+// List returns the consumers in the order in which they joined.
+func (s *Set) List() []*Consumer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.consumers.List()
+}
+
+// Revoke applies a change of permissions. It ends the consumers that may no longer read, except
+// those of a session.
+func (s *Set) Revoke() {
+	for _, c := range s.List() {
+		if c.options.Session != "" {
+			continue
+		}
+		if err := s.client.AllowGroup(c.address); err != nil {
+			c.end(err)
+		}
+	}
+}
+
+// Close makes all consumers leave, which requeues their unacked deliveries. Call
+// topology.Client.BeginClose first, so that no consumer joins afterwards.
+func (s *Set) Close() {
+	for _, c := range s.List() {
+		c.Leave()
+	}
+}

@@ -1,0 +1,290 @@
+package publish
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// logCache holds the routes of recent partitions for one table and one version of the permissions.
+type logCache struct {
+	table       *routing.Table
+	permissions *topology.Permissions
+	routes      map[datagroup.Partition]*logRoute
+}
+
+// maxLogRoutes bounds a logCache.
+const maxLogRoutes = 1024
+
+// logRoute is where the batches for one partition go.
+type logRoute struct {
+	err    error
+	topic  *routing.Topic
+	target target   // the partition, and the topic of shared MQTT subscriptions if it is in that group
+	copies []target // that topic if it is in another group, and the inboxes
+	live   []*routing.Subscription
+	alone  target // the partition without the topic of shared MQTT subscriptions
+
+	identified bool // a binding adds the publisher's identity to the topic's records
+}
+
+// ToPartition appends one RecordBatch v2, checked by the caller with
+// kernel.Batch.ValidateRecords, to a partition. The batch is copied. Errors: CodeNotFound (topic
+// or partition), CodeAccessRefused.
+func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {
+	return p.InTransaction(kt, partition, batch, datagroup.Transaction{}, token)
+}
+
+// InTransaction is ToPartition for a batch of a transaction, unless txn is zero. MQTT subscribers
+// get its records after the commit; see forwarder.
+func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byte, txn datagroup.Transaction, token uint64) error {
+	if err := p.s.admit(p.stop); err != nil {
+		return err
+	}
+	to := p.byPartition(kt, partition)
+	if to.err != nil {
+		return to.err
+	}
+	name := to.topic.Name
+	if to.identified {
+		if err := checkNoIdentity(name, batch); err != nil {
+			return err
+		}
+	}
+	if st := p.s.cfg.Quotas.Storage(p.tenant.Name()); st != nil {
+		if err := st.Admit(len(batch), p.essential, p.stop); err != nil {
+			return err
+		}
+	}
+	if topology.IsTemporary(to.topic.Topic) {
+		if err := p.client.KeepAsLog(name); err != nil {
+			return err
+		}
+	}
+	if err := to.target.group.Wait(p.stop); err != nil {
+		return err
+	}
+	var done kernel.Completion = p.sink
+	targets := to.target.set
+	if txn.Number != 0 {
+		targets = to.alone.set
+	} else if len(to.copies)+len(to.live) > 0 {
+		for i := range to.copies {
+			if err := to.copies[i].group.Wait(p.stop); err != nil {
+				return err
+			}
+		}
+		if p.copier == nil {
+			p.copier = &copier{sink: p.sink, failFast: p.failFast, copied: &p.s.copied, feed: p.s.newBatchFeed(p.tenant.Name(), p.origin, p.stop)}
+		}
+		done = &batchCopy{copier: p.copier, from: to.target.set.Partitions[0], to: to.copies, live: to.live, name: name, batch: bytes.Clone(batch)}
+	}
+	p.request = datagroup.Append{Targets: targets, Batch: batch, Transaction: txn, FailFast: p.failFast}
+	err := to.target.group.Append(&p.request, done, token)
+	p.request.Batch = nil
+	if err != nil {
+		return err
+	}
+	p.sent++
+	p.counters.Received(kernel.BatchPayload(batch))
+	return nil
+}
+
+// byPartition returns the cached route for a partition.
+func (p *Publisher) byPartition(kt *kernel.Topic, partition int32) *logRoute {
+	c := &p.logs
+	table := p.tenant.Table()
+	permissions := p.client.Permissions()
+	if c.table != table || c.permissions != permissions || len(c.routes) > maxLogRoutes {
+		*c = logCache{table, permissions, make(map[datagroup.Partition]*logRoute)}
+	}
+	part := datagroup.Partition{Topic: kt.ID, Index: partition}
+	to := c.routes[part]
+	if to == nil {
+		to = p.resolvePartition(table, kt.Name, part)
+		if cacheable(to.err) {
+			c.routes[part] = to
+		}
+	}
+	return to
+}
+
+func (p *Publisher) resolvePartition(table *routing.Table, name string, part datagroup.Partition) *logRoute {
+	if err := p.client.Allow(kernel.Write, topology.KindTopic, name); err != nil {
+		return &logRoute{err: err}
+	}
+	topic, ok := table.TopicByID(part.Topic)
+	if !ok || !topic.Visible() || topic.Volatile() || topic.Kind != kernel.Plain || part.Index < 0 || part.Index >= topic.Partitions {
+		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
+	}
+	from := p.client.Sender()
+	m := table.Subscribers(topic.Name, from)
+	if err := from.Rights.Err(); err != nil {
+		return &logRoute{err: err}
+	}
+	loc := topic.LocationOf(part.Index)
+	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, identified: table.RecordsIdentity(topic.Name)}
+	to.alone = p.s.newTarget(loc, table.Revision(), part)
+	for _, linked := range p.s.targets(table.Revision(), m.Topics, nil) { // at most one
+		if linked.location == loc {
+			to.target.set.Partitions = append(to.target.set.Partitions, linked.set.Partitions...)
+		} else {
+			to.copies = append(to.copies, linked)
+		}
+	}
+	to.copies = p.s.appendInboxes(to.copies, m.Inboxes, m.Names)
+	return to
+}
+
+// decompressor decodes Kafka batches.
+var decompressor = &record.Decompressor{}
+
+// batchFeed hands Kafka batches to non-durable subscriptions. It is not safe for concurrent use.
+type batchFeed struct {
+	feeder   transient.Feeder
+	tenant   string
+	origin   kernel.ConnectionID
+	discards *kernel.Discards
+}
+
+func (s *Service) newBatchFeed(tenant string, origin kernel.ConnectionID, stop <-chan struct{}) *batchFeed {
+	return &batchFeed{feeder: transient.NewFeeder(stop), tenant: tenant, origin: origin, discards: s.cfg.Discards}
+}
+
+// send hands the records of a batch to the subscriptions to its topic.
+func (f *batchFeed) send(list []*routing.Subscription, name string, batch []byte) {
+	if len(list) == 0 {
+		return
+	}
+	var it record.Iter
+	if err := it.Reset(batch, decompressor); err != nil {
+		f.discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: f.tenant, Topic: name, Err: err})
+		return
+	}
+	for it.Next() {
+		if it.View().IsControl() {
+			continue
+		}
+		r := it.View().Record()
+		// Subscribers trust the reserved headers of a Record, which a producer could forge.
+		r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return strings.HasPrefix(h.Key, kernel.HeaderReserved) })
+		f.feeder.Feed(f.tenant, list, &kernel.TransientMessage{Name: name, Record: &r, Origin: f.origin}, nil)
+	}
+}
+
+// copier copies batches to inboxes, to non-durable subscriptions, and to the shared MQTT
+// subscriptions of their topics in other data groups.
+//
+// A batch is copied once its partition has accepted it, and without its producer ID, because the
+// subscriptions' topic does not see the producer's whole sequence. A retry that the partition
+// recognizes is copied again, unless this node knows that the first copies are stored. The
+// durable targets then drop it by its copyID.
+type copier struct {
+	sink     *sink
+	failFast bool // datagroup.Append.FailFast
+	copied   *copiedBatches
+	feed     *batchFeed // used by run
+
+	mu      sync.Mutex
+	queue   []*batchCopy // accepted by their partitions, in order
+	running bool
+}
+
+// batchCopy is one batch of a copier. It gets the outcome of the partition.
+type batchCopy struct {
+	*copier
+	from   datagroup.Partition
+	to     []target
+	live   []*routing.Subscription
+	name   string // of the topic
+	batch  []byte
+	token  uint64
+	offset int64
+}
+
+// Completed implements kernel.Completion.
+func (b *batchCopy) Completed(token uint64, res kernel.Result) {
+	if res.Err != nil {
+		b.sink.Completed(token, res)
+		return
+	}
+	b.token, b.offset = token, res.Offset
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.queue = append(b.queue, b)
+	if !b.running { // a Completion must not append
+		b.running = true
+		go b.run()
+	}
+}
+
+// appendCopies starts the copies.
+func (b *batchCopy) appendCopies() {
+	outcome := copyOutcome{copier: b.copier, id: batchID{b.from, b.offset}, idempotent: record.ProducerID(b.batch) >= 0 && b.offset >= 0}
+	if outcome.idempotent && b.copied.has(outcome.id) {
+		b.sink.Completed(b.token, kernel.Result{Offset: b.offset})
+		b.Flush()
+		return
+	}
+	b.feed.send(b.live, b.name, b.batch)
+	var key kernel.IdempotencyKey
+	if outcome.idempotent {
+		key.ID = copyID(outcome.id, b.batch)
+	}
+	record.ClearProducer(b.batch)
+	j := &joint{to: outcome, token: b.token, pending: 1}
+	for i := range b.to {
+		to := &b.to[i]
+		j.Hold()
+		if err := to.group.Append(&datagroup.Append{Targets: to.set, Batch: b.batch, Key: key, Names: to.names, FailFast: b.failFast}, j, 0); err != nil {
+			j.Completed(0, kernel.Result{Err: err})
+		}
+	}
+	j.Release()
+}
+
+// copyOutcome turns the outcome of a batch's copies into that of the batch.
+type copyOutcome struct {
+	*copier
+	id         batchID
+	idempotent bool
+}
+
+// Completed implements kernel.Completion.
+func (o copyOutcome) Completed(token uint64, res kernel.Result) {
+	if res.Err != nil {
+		o.sink.Completed(token, kernel.Result{Offset: -1, Err: partlyStored(res.Err)})
+		return
+	}
+	if o.idempotent {
+		o.copied.add(o.id)
+	}
+	o.sink.Completed(token, kernel.Result{Offset: o.id.offset})
+}
+
+// Flush implements kernel.Completion.
+func (c *copier) Flush() { c.sink.Flush() }
+
+// run appends the queued copies.
+func (c *copier) run() {
+	for {
+		c.mu.Lock()
+		queue := c.queue
+		c.queue, c.running = nil, len(queue) > 0
+		c.mu.Unlock()
+		if len(queue) == 0 {
+			return
+		}
+		for _, b := range queue {
+			b.appendCopies()
+		}
+	}
+}

@@ -1,0 +1,193 @@
+package publish
+
+import (
+	"math/rand/v2"
+	"strconv"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// letter is a dead letter being published.
+type letter struct {
+	record   kernel.Record
+	exchange string   // dead-letter exchange
+	key      string   // routing key
+	more     []string // additional routing keys
+	table    []byte   // typed header table, or nil
+	deaths   []kernel.Death
+}
+
+// newLetter builds a dead letter: the record with a new address and history and without
+// its TTL. A configured dead-letter key replaces all routing keys. now is in Unix
+// seconds.
+func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64, tables Tables) *letter {
+	v := from.Record
+	a := addressOf(v, f.Address.Topic)
+	l := &letter{exchange: f.Limits.DeadLetterExchange, key: a.key, table: a.table}
+	if a.table != nil {
+		l.more = tables.Keys(a.table)
+	}
+	death := kernel.Death{
+		Queue: metacache.QueueName(f.Address), Reason: from.Reason, Time: now,
+		Exchange: a.exchange, RoutingKeys: append([]string{a.key}, l.more...), Expiration: a.ttl(v),
+	}
+	if k := f.Limits.DeadLetterKey; k != nil {
+		l.key = *k
+		if len(l.more) > 0 {
+			l.table, l.more = tables.WithoutKeys(a.table), nil
+		}
+	}
+	l.record = kernel.Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp}
+	l.add(kernel.HeaderExchange, []byte(l.exchange))
+	if a.ownKey {
+		l.add(kernel.HeaderRoute, []byte(l.key))
+	} else {
+		l.record.Key = []byte(l.key)
+	}
+	if l.table != nil {
+		l.add(kernel.HeaderTable, l.table)
+	}
+	if !v.IsBrokerEncoded() {
+		l.add(kernel.HeaderFromKafka, []byte("1"))
+	}
+	first := l.copy(v)
+	l.deaths = kernel.AddDeath(l.deaths, death)
+	l.add(kernel.HeaderDeath, kernel.AppendDeaths(nil, l.deaths))
+	if !first {
+		l.add(kernel.HeaderFirstDeathQueue, []byte(death.Queue))
+		l.add(kernel.HeaderFirstDeathReason, []byte(death.Reason))
+		l.add(kernel.HeaderFirstDeathExchange, []byte(death.Exchange))
+	}
+	l.add(kernel.HeaderLastDeathQueue, []byte(death.Queue))
+	l.add(kernel.HeaderLastDeathReason, []byte(death.Reason))
+	l.add(kernel.HeaderLastDeathExchange, []byte(death.Exchange))
+	return l
+}
+
+func (l *letter) add(name string, value []byte) {
+	l.record.Headers = append(l.record.Headers, kernel.Header{Key: name, Value: value})
+}
+
+// copy copies the remaining headers and the history, and reports whether there was one.
+// Broker-only headers are trusted only in batches that the broker encoded.
+func (l *letter) copy(v *kernel.View) (died bool) {
+	own := v.IsBrokerEncoded()
+	it := v.Headers()
+	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
+		name := string(name)
+		reserved := strings.HasPrefix(name, kernel.HeaderReserved)
+		switch {
+		case !own && (reserved || name == kernel.HeaderUserID || kernel.IsDeathHeader(name)):
+			l.add(kernel.HeaderUser+name, value)
+		case name == kernel.HeaderExchange, name == kernel.HeaderRoute, name == kernel.HeaderExpiresAt, name == kernel.HeaderTTL, name == kernel.HeaderTable:
+		case name == kernel.HeaderDeath:
+			l.deaths = kernel.ReadDeaths(value)
+		case name == kernel.HeaderLastDeathQueue, name == kernel.HeaderLastDeathReason, name == kernel.HeaderLastDeathExchange:
+		default:
+			died = died || name == kernel.HeaderFirstDeathQueue
+			l.add(name, value)
+		}
+	}
+	return died
+}
+
+// address is where a stored record was published to.
+type address struct {
+	exchange, key string
+	ownKey        bool   // the record's key is not the address
+	table         []byte // typed headers, aliased; nil = none
+	expires       string
+	stated        string // time to live as its publisher gave it
+	dated         bool   // the client set the timestamp
+}
+
+func addressOf(v *kernel.View, topic string) (a address) {
+	var exchange, rk []byte
+	hasQoS := false
+	if v.IsBrokerEncoded() {
+		it := v.Headers()
+		for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
+			switch string(name) {
+			case kernel.HeaderExchange:
+				exchange = append([]byte{}, value...)
+			case kernel.HeaderRoute:
+				rk = append([]byte{}, value...)
+			case kernel.HeaderQoS:
+				hasQoS = true
+			case kernel.HeaderExpiresAt:
+				a.expires = string(value)
+			case kernel.HeaderTTL:
+				a.stated = string(value)
+			case kernel.HeaderTimestamp:
+				a.dated = true
+			case kernel.HeaderTable:
+				a.table = value
+			}
+		}
+	}
+	a.key, a.ownKey = string(v.Key), rk != nil
+	if rk != nil {
+		a.key = string(rk)
+	}
+	switch {
+	case exchange != nil:
+		a.exchange = string(exchange)
+	case hasQoS:
+		a.exchange, a.key = kernel.ExchangeTopic, kernel.KeyOfName(a.key)
+	default:
+		a.key, a.ownKey = topic, true
+	}
+	return a
+}
+
+// ttl is the time to live that a record had of its own, in milliseconds.
+func (a *address) ttl(v *kernel.View) string {
+	if a.stated != "" || a.expires == "" || a.dated {
+		return a.stated
+	}
+	at, err := strconv.ParseInt(a.expires, 10, 64)
+	if err != nil {
+		return ""
+	}
+	return strconv.FormatInt(max(at-v.Timestamp, 0), 10)
+}
+
+// deadFields combines a dead letter's header table with the x-first-death and
+// x-last-death headers.
+type deadFields struct {
+	of    kernel.Fields
+	death []kernel.Header
+}
+
+// AppendFields implements kernel.Fields.
+func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
+	start := len(dst)
+	dst = d.of.AppendFields(dst)
+	kept := dst[:start]
+	for _, f := range dst[start:] {
+		if !kernel.IsDeathHeader(f.Name) { // skip copies set by the publisher
+			kept = append(kept, f)
+		}
+	}
+	for i := range d.death {
+		if h := &d.death[i]; h.Key != kernel.HeaderDeath && kernel.IsDeathHeader(h.Key) {
+			kept = append(kept, kernel.Field{Name: h.Key, Kind: kernel.FieldText, Text: string(h.Value)})
+		}
+	}
+	return kept
+}
+
+// message returns the input to routing: all of the dead letter's keys and its typed headers.
+func (l *letter) message(tables Tables, from routing.Sender) routing.Message {
+	msg := routing.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from, DeadLetter: true}
+	if l.table != nil {
+		if of := tables.Fields(l.table); of != nil {
+			msg.Fields = &deadFields{of: of, death: l.record.Headers}
+		}
+	}
+	return msg
+}

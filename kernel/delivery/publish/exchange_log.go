@@ -1,0 +1,191 @@
+package publish
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// The topic of an exchange log shares the appends of a message's other topics, so the record is
+// encoded once per data group. Neither that topic nor the MQTT subscribers to its name count as
+// matches.
+
+// logMatch lists what a message reaches only through exchange logs. It can be reused.
+type logMatch struct {
+	routing.Match
+	withheld []*routing.ExchangeLog // their users may not read the message
+}
+
+// logAccess holds the permissions of a log's user.
+type logAccess struct {
+	dir       *auth.Directory
+	rights    *auth.Rights // nil if the user may not read the exchange or write to the topic
+	publishes bool         // the user may publish to the MQTT topic with the name of the log's topic
+}
+
+// exchangeLogs applies the permissions of the logs' users. It is safe for concurrent use.
+type exchangeLogs struct {
+	access   sync.Map // *routing.ExchangeLog to *logAccess; cleared when a log changes
+	withheld atomic.Uint64
+}
+
+func (x *exchangeLogs) accessOf(dir *auth.Directory, l *routing.ExchangeLog) *logAccess {
+	if v, ok := x.access.Load(l); ok && v.(*logAccess).dir == dir {
+		return v.(*logAccess)
+	}
+	a := &logAccess{dir: dir, rights: topology.ExchangeLogRights(dir, l.Tenant, l.Exchange, l.Topic, l.User)}
+	a.publishes = topology.Sender{Rights: a.rights}.MayPublish(l.Topic)
+	x.access.Store(l, a)
+	return a
+}
+
+// matchLogs sets dst to what the logs of m add to it. m is the match of msg.
+func (s *Service) matchLogs(dst *logMatch, table *routing.Table, m *routing.Match, msg *routing.Message) {
+	dst.Release()
+	dst.withheld = dst.withheld[:0]
+	dir := s.cfg.View.Directory()
+	for _, l := range m.Logs {
+		topic, ok := table.Topic(kernel.Plain, l.Topic)
+		if !ok || slices.Contains(m.Topics, topic) || slices.Contains(dst.Topics, topic) {
+			continue
+		}
+		a := s.logs.accessOf(dir, l.ExchangeLog)
+		if a.rights == nil || !l.Readable(msg, a.rights) {
+			dst.withheld = append(dst.withheld, l.ExchangeLog)
+			continue
+		}
+		dst.Topics = append(dst.Topics, topic)
+		if a.publishes {
+			table.AddLogSubscribers(&dst.Match, l, topic, msg)
+		}
+	}
+	dst.Topics = slices.DeleteFunc(dst.Topics, func(t *routing.Topic) bool { return slices.Contains(m.Topics, t) })
+	dst.Live = slices.DeleteFunc(dst.Live, func(l *routing.Subscription) bool { return slices.Contains(m.Live, l) })
+	dst.Names = slices.DeleteFunc(dst.Names, func(n kernel.InboxName) bool {
+		return slices.ContainsFunc(m.Names, func(other kernel.InboxName) bool { return other.Name == n.Name })
+	})
+}
+
+// inboxTargets returns the appends for the persistent sessions that subscribe to the logs' topics.
+func (l *logMatch) inboxTargets(s *Service) []target {
+	if len(l.Names) == 0 {
+		return nil
+	}
+	targets := s.appendInboxes(nil, l.Inboxes, slices.Clone(l.Names))
+	for i := range targets {
+		targets[i].forLog = true
+	}
+	return targets
+}
+
+// routeLogs is the part of a resolvedRoute that exchange logs add.
+type routeLogs struct {
+	logged   int      // topics and subscribers; they are in the route, but not in its count of matches
+	inboxes  []target // not in the route's targets
+	withheld []*routing.ExchangeLog
+}
+
+// addLogs adds to m the topics and subscribers that msg reaches through exchange logs. The result
+// aliases buffer, which may be nil.
+func (s *Service) addLogs(buffer *logMatch, table *routing.Table, m *routing.Match, msg *routing.Message) routeLogs {
+	if len(m.Logs) == 0 || m.Dynamic {
+		return routeLogs{}
+	}
+	if buffer == nil {
+		buffer = new(logMatch)
+	}
+	s.matchLogs(buffer, table, m, msg)
+	m.Topics = append(m.Topics, buffer.Topics...)
+	m.Live = append(m.Live, buffer.Live...)
+	return routeLogs{logged: len(buffer.Topics) + len(buffer.Live), inboxes: buffer.inboxTargets(s), withheld: buffer.withheld}
+}
+
+// setLogs completes a route whose match addLogs has extended.
+func (to *resolvedRoute) setLogs(logs routeLogs) {
+	to.logs = logs
+	to.matched -= logs.logged
+}
+
+// discards reports whether the current publish stores its message nowhere.
+func (p *Publisher) discards(to *resolvedRoute) bool {
+	return to.matched == 0 && !p.opt.Retain && to.logs.logged == 0
+}
+
+// WithheldFromLogs returns how often this node has left a message out of an exchange log because of
+// the permissions of the log's user.
+func (s *Service) WithheldFromLogs() uint64 { return s.logs.withheld.Load() }
+
+// reportWithheld counts and logs a message that is left out of logs.
+func (s *Service) reportWithheld(logs []*routing.ExchangeLog) {
+	for _, l := range logs {
+		s.logs.withheld.Add(1)
+		if s.denials.Admit(&users.Denial{By: audit.Actor{User: l.User}, Tenant: l.Tenant, Kind: topology.KindExchange, Name: l.Exchange}) {
+			s.cfg.Logger.Warn().Str("vhost", l.Tenant).Str("exchange", l.Exchange).Str("topic", l.Topic).Str("user", l.User).
+				Msg("permission denied: the user of an exchange log may not read a message or write to the topic; the message is not logged")
+		}
+	}
+}
+
+// logInboxOutcome passes on the outcome of an append to one of routeLogs.inboxes. Whether a session
+// wanted the message there does not decide whether the publish matched.
+type logInboxOutcome struct{ kernel.Completion }
+
+// Completed implements kernel.Completion.
+func (o logInboxOutcome) Completed(token uint64, res kernel.Result) {
+	res.Unmatched = false
+	o.Completion.Completed(token, res)
+}
+
+// awaitedOutcome receives the outcome of one publish. Its capacity is 1.
+type awaitedOutcome chan error
+
+// Completed implements kernel.Completion.
+func (c awaitedOutcome) Completed(_ uint64, res kernel.Result) { c <- res.Err }
+
+// Flush implements kernel.Completion.
+func (awaitedOutcome) Flush() {}
+
+// logReturned stores a mandatory message without matches in its exchange logs. returned is
+// kernel.PublishOptions.Returned. If it is nil, logReturned waits for the outcome.
+func (p *Publisher) logReturned(to *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
+	if to.logs.logged == 0 {
+		p.s.reportWithheld(to.logs.withheld)
+		return nil
+	}
+	if returned != nil {
+		j := &joint{to: p.sink, token: token, pending: 2} // the logs and the return
+		if err := p.sendReturned(to, r, j); err != nil {
+			return err
+		}
+		*returned = j.Release
+		return nil
+	}
+	outcome := make(awaitedOutcome, 1)
+	p.more = false
+	if err := p.sendReturned(to, r, outcome); err != nil {
+		return err
+	}
+	p.sent--
+	select {
+	case err := <-outcome:
+		return err
+	case <-p.stop:
+		return kernel.Errorf(kernel.CodeUnknown, "", "", "the connection closed before the exchange log stored the message")
+	}
+}
+
+// sendReturned is send for a mandatory message without matches, which is not retained.
+func (p *Publisher) sendReturned(to *resolvedRoute, r *kernel.Record, done kernel.Completion) error {
+	retain := p.opt.Retain
+	p.opt.Retain = false
+	_, err := p.send(to, r, done, 0)
+	p.opt.Retain = retain
+	return err
+}

@@ -1,0 +1,157 @@
+package publish
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// inbox is an inbox topic as a target. All routes share it, so that a new topic name costs no
+// lookup at the leader.
+type inbox struct {
+	target
+	// failed is when its leader last failed to answer askInboxes, in Unix nanoseconds.
+	failed atomic.Int64
+}
+
+func (s *Service) inboxOf(t *routing.Topic) *inbox {
+	v, ok := s.inboxes.Load(t.ID)
+	if !ok {
+		v, _ = s.inboxes.LoadOrStore(t.ID, &inbox{target: s.newTarget(t.Location, t.Created, datagroup.Partition{Topic: t.ID})})
+	}
+	return v.(*inbox)
+}
+
+// appendInboxes appends a target for each inbox topic. names must be immutable.
+func (s *Service) appendInboxes(list []target, topics []*routing.Topic, names []kernel.InboxName) []target {
+	list = slices.Grow(list, len(topics))
+	for _, t := range topics {
+		to := s.inboxOf(t).target
+		to.names = names
+		list = append(list, to)
+	}
+	return list
+}
+
+// cloneNames returns an immutable copy of names, which may alias a network buffer.
+func cloneNames(names []kernel.InboxName) []kernel.InboxName {
+	names = slices.Clone(names)
+	for i := range names {
+		names[i].Name = strings.Clone(names[i].Name)
+	}
+	return names
+}
+
+// askInboxes reports whether a subscription in one of the inboxes matches their names. It returns
+// CodeUnavailable if a leader did not answer in time and no other one has such a subscription.
+func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {
+	ctx, cancel := context.WithTimeout(s.ctx, checkTime)
+	defer cancel()
+	type answer struct {
+		matched bool
+		err     error
+	}
+	answers := make(chan answer, len(inboxes))
+	for _, to := range inboxes {
+		ask := func() {
+			res, err := s.cfg.Groups.Ops(to.location).MatchInbox(ctx, &datagrouppb.MatchInboxRequest{
+				Topic: to.set.Partitions[0].Topic[:], Revision: to.set.Revision, Names: datagroup.AppendNames(nil, to.names),
+			})
+			answers <- answer{res.GetMatched(), err}
+		}
+		if len(inboxes) == 1 {
+			ask()
+		} else {
+			go ask()
+		}
+	}
+	for range inboxes {
+		switch a := <-answers; {
+		case a.matched:
+			return true, nil
+		case a.err != nil:
+			err = kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to look up the subscriptions of persistent sessions: %v", a.err)
+		}
+	}
+	return false, err
+}
+
+// hasTarget reports whether m has a topic, a subscriber or an inbox that wants the message. It asks
+// the leaders of the inboxes only if nothing else matched. One that does not answer counts as a
+// target, and is not asked again for a while, so that a batch waits for it only once.
+func (s *Service) hasTarget(m *routing.Match) bool {
+	if len(m.Topics)+len(m.Live) > 0 {
+		return true
+	}
+	if len(m.Inboxes) == 0 {
+		return false
+	}
+	first := s.inboxOf(m.Inboxes[0])
+	if time.Since(time.Unix(0, first.failed.Load())) < checkTime {
+		return true
+	}
+	matched, err := s.askInboxes(s.appendInboxes(nil, m.Inboxes, m.Names))
+	if err != nil {
+		first.failed.Store(time.Now().UnixNano())
+	}
+	return matched || err != nil
+}
+
+// inboxOutcome receives the outcomes of publishes that were routed to inboxes. It does the
+// counting that had to wait for their leaders, and passes the outcomes on.
+type inboxOutcome struct {
+	kernel.Completion
+	traffic *exchangeCounters
+	// alone is set if the publishes have no other matches and are not retained.
+	alone bool
+	// discards is nil unless alone is set and no exchange log stores the publishes.
+	discards *kernel.Discards
+	reason   kernel.DiscardReason
+	source   kernel.DiscardSource
+}
+
+// Completed implements kernel.Completion.
+func (o *inboxOutcome) Completed(token uint64, res kernel.Result) {
+	switch {
+	case res.Err != nil:
+		res.Unmatched = false
+	case !res.Unmatched:
+		o.traffic.out.Add(1)
+	case !o.alone:
+		res.Unmatched = false
+	default:
+		o.discards.Add(o.reason, 1, o.source)
+	}
+	o.Completion.Completed(token, res)
+}
+
+// completion returns what gets the outcome of the current publish. reason counts the message if
+// no inbox wants it and it has no other target.
+func (p *Publisher) completion(to *resolvedRoute, traffic *exchangeCounters, reason kernel.DiscardReason, exchange string) kernel.Completion {
+	var done kernel.Completion = p.sink
+	if p.opt.QoS2 != nil {
+		done = p.opt.QoS2
+	}
+	if len(to.inboxes) == 0 {
+		return done
+	}
+	var discards *kernel.Discards
+	alone := to.onlyInboxes() && !p.opt.Retain
+	if alone && to.logs.logged == 0 {
+		discards = p.s.cfg.Discards
+	}
+	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic || o.alone != alone || o.discards != discards || o.reason != reason {
+		p.outcome = &inboxOutcome{
+			Completion: done, traffic: traffic, alone: alone, discards: discards, reason: reason,
+			source: kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: strings.Clone(exchange)},
+		}
+	}
+	return p.outcome
+}

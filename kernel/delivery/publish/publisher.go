@@ -1,0 +1,312 @@
+package publish
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// Publisher publishes for one connection or channel. It remembers recent routes. It is not safe
+// for concurrent use; outcomes are reported on other goroutines.
+//
+// A method that returns an error has stored nothing and reports no outcome. All of them return
+// CodePressure while an alarm is on or the node has had no lease for seconds. A refusal by a leader
+// on another node is an outcome instead. A publish that would be stored in a full tenant fails with
+// an error for which quota.IsFull is true. The caller applies the rates; see quota.Throttle.
+type Publisher struct {
+	s        *Service
+	client   *topology.Client // nil for the broker's own $SYS messages
+	tenant   *metacache.Tenant
+	counters *kernel.TrafficCounters
+	stop     <-chan struct{}
+	origin   kernel.ConnectionID
+	sink     *sink
+	sent     uint64             // publishes that will report an outcome to sink
+	sequence datagroup.Sequence // see Options.Ordered
+
+	cache         routeCache
+	queue         *resolvedRoute // of the last ToQueue
+	logs          logCache
+	dynamicRouter *dynamic // see dynamic
+	feeder        transient.Feeder
+	copier        *copier // nil until a batch must be copied to another data group
+
+	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
+	atomic bool
+	// failFast is datagroup.Append.FailFast for all publishes.
+	failFast bool
+	// essential is passed to quota.Storage.Admit for all publishes.
+	essential bool
+
+	// These belong to the current publish.
+	opt        Options
+	more       bool   // kernel.PublishOptions.More
+	generation uint64 // in transient.Service.Retains, if opt.Retain is set
+	joined     bool   // a joint has taken over the generation
+
+	// These are reused, so that a publish does not allocate.
+	message   kernel.TransientMessage
+	request   datagroup.Append
+	steps     []step
+	outcome   *inboxOutcome  // of the last publish to an inbox
+	rewritten *kernel.Record // allocated on first use
+}
+
+// NewPublisher returns a publisher that acts with c's permissions and reports outcomes to done,
+// which may be nil.
+func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publisher {
+	return s.newPublisher(c, c.Done(), done)
+}
+
+func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion) *Publisher {
+	return &Publisher{
+		s: s, client: c, tenant: c.Tenant(), counters: c.Counters(), origin: c.ID(),
+		stop: stop, sink: newSink(done), feeder: transient.NewFeeder(stop),
+	}
+}
+
+// System returns a publisher of the broker's own messages, which may have $SYS names. It checks
+// no permissions, because readers were checked when they subscribed or bound. It supports only
+// ToTopic and Send.
+func (s *Service) System(t *metacache.Tenant, done kernel.Completion) *Publisher {
+	p := s.newPublisher(s.cfg.Topology.Actor(t, ""), s.ctx.Done(), done)
+	p.client = nil
+	return p.Essential()
+}
+
+// HasReaders reports whether a binding, or a subscription on any node, may match a $SYS topic.
+func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
+	var m routing.Match
+	t.Table().RouteName(&m, topic, &routing.Message{System: true})
+	return m.Dynamic || len(m.Topics)+len(m.Live)+len(m.Inboxes) > 0
+}
+
+// FailFast makes a publish that was accepted just before an alarm fail with CodePressure instead
+// of waiting for the alarm's end. It is for protocols that cannot tell a client that it is
+// blocked. Call it before publishing. It returns p.
+func (p *Publisher) FailFast() *Publisher {
+	p.failFast = true
+	return p
+}
+
+// Settle waits for the outcomes of all accepted publishes, so that later counts, gets, purges and
+// deletes see them. It is free when none are pending. It returns ctx's error, or CodeUnavailable
+// after 35 seconds.
+func (p *Publisher) Settle(ctx context.Context) error { return p.sink.await(ctx, p.sent) }
+
+// Drain is Settle that also waits until other nodes have offered the messages to their non-durable
+// subscribers. A message that any node publishes afterwards follows them.
+func (p *Publisher) Drain(ctx context.Context) error {
+	if err := p.Settle(ctx); err != nil {
+		return err
+	}
+	return p.feeder.Drain(ctx)
+}
+
+// Drained reports whether Drain would return at once.
+func (p *Publisher) Drained() bool { return p.sink.done.Load() >= p.sent && p.feeder.Drained() }
+
+// Track calls publish, which uses Options.QoS2, and makes Settle wait for its outcome. Unless
+// publish returns an error, it must have one outcome reported to done.
+func (p *Publisher) Track(publish func(done kernel.Completion) (matched int, err error)) (int, error) {
+	matched, err := publish(p.sink)
+	if err == nil {
+		p.sent++
+	}
+	return matched, err
+}
+
+// Close ends the publisher: after it returns no Completed call comes. Publishes in flight
+// still happen.
+func (p *Publisher) Close() { p.sink.close() }
+
+// ToExchange routes r through an exchange, stores it in every target and returns the number of
+// matches. It may wait, for a bounded time, for in-flight budget or queue creation. The record
+// key defaults to the routing key. Errors: CodeNotFound, CodeAccessRefused (also for internal
+// exchanges), CodeTooLarge, CodeUnavailable, CodeUnknown.
+//
+// The matches include the inboxes that may want the message. If there are no others and none does,
+// the outcome is kernel.Result.Unmatched. A mandatory publish waits for that answer and returns 0.
+//
+// Exchange logs are not matches. They also store a mandatory message without matches; see
+// kernel.PublishOptions.Returned.
+//
+// A target that has seen the message's deduplication ID confirms and drops it. Non-durable
+// subscribers still get duplicates.
+func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	p.opt.ID, p.more = opt.ID, opt.More
+	matched, err = p.toExchange(exchange, key, r, &opt, token)
+	p.opt.ID, p.more = kernel.DedupID{}, false
+	return matched, err
+}
+
+func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kernel.PublishOptions, token uint64) (matched int, err error) {
+	if err := p.s.admit(p.stop); err != nil {
+		return 0, err
+	}
+	table := p.tenant.Table()
+	to := p.byKey(table, exchange, key)
+	if to.err != nil {
+		return 0, to.err
+	}
+	traffic := to.traffic
+	if opt.Confirm && p.sink.confirmed.Load() == nil {
+		p.sink.confirmed.Store(&p.counters.Confirmed)
+	}
+	if to.dynamic || len(opt.Keys) > 0 {
+		if err := p.client.AllowKeys(table, exchange, opt.Keys...); err != nil {
+			return 0, err
+		}
+		to = p.dynamic().toExchange(table, exchange, key, r, opt)
+		if to.err != nil {
+			return 0, to.err
+		}
+	}
+	if len(to.replies) > 0 {
+		to = p.existingReplies(to, opt.Mandatory)
+	}
+	routed := to.matched > 0
+	if opt.Mandatory && to.onlyInboxes() {
+		if routed, err = p.s.askInboxes(to.inboxes); err != nil {
+			return 0, err
+		}
+	}
+	if opt.Mandatory && !routed {
+		if err := p.logReturned(to, r, opt.Returned, token); err != nil {
+			return 0, err
+		}
+		traffic.count(0)
+		p.counters.Returned.Add(1)
+		return 0, nil
+	}
+	if to.noQueue && !opt.Mandatory && p.client.May(kernel.Configure, topology.KindQueue, key) {
+		if err := p.client.Provision(key); err != nil {
+			return 0, err
+		}
+		table = p.tenant.Table()
+		to = p.byKey(table, exchange, key)
+		if to.err == nil && (to.dynamic || len(opt.Keys) > 0) {
+			to = p.dynamic().toExchange(table, exchange, key, r, opt)
+		}
+		if to.err != nil {
+			return 0, to.err
+		}
+	}
+	if p.discards(to) {
+		p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: exchange, Topic: key})
+	}
+	if matched, err = p.send(to, r, p.completion(to, traffic, kernel.DiscardUnroutable, exchange), token); err == nil {
+		traffic.count(matched - len(to.inboxes))
+	}
+	return matched, err
+}
+
+// RetainAt is ToExchange that also retains the message. Only amq.topic supports it
+// (CodeInvalid), and the user must be allowed to publish to the key's MQTT topic
+// (CodeAccessRefused). An unroutable mandatory message is not retained.
+func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	if exchange != kernel.ExchangeTopic {
+		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
+	}
+	if kernel.KeyIsName(key) { // ToExchange also accepts it if it is permitted as a routing key
+		if err := p.client.AllowName(key); err != nil {
+			return 0, err
+		}
+	}
+	p.begin(Options{Retain: true})
+	defer p.end()
+	return p.ToExchange(exchange, key, r, opt, token)
+}
+
+// ToTopic publishes to an MQTT topic: to matching subscriptions, amq.topic bindings, and the
+// queue or Kafka topic of that name. matched is as in ToExchange. It needs permission
+// to publish the key to amq.topic (CodeAccessRefused). The queue or Kafka topic is skipped
+// without write permission on it.
+func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
+	if err := p.s.admit(p.stop); err != nil {
+		return 0, err
+	}
+	table := p.tenant.Table()
+	if p.client == nil {
+		return p.send(p.dynamic().toName(table, name, r), r, p.sink, token)
+	}
+	to := p.byName(table, name)
+	if to.err != nil {
+		return 0, to.err
+	}
+	traffic := to.traffic
+	if to.dynamic {
+		to = p.dynamic().toName(table, name, r)
+		if to.err != nil {
+			return 0, to.err
+		}
+	}
+	if len(to.replies) > 0 {
+		to = p.existingReplies(to, false)
+	}
+	if p.discards(to) {
+		p.s.cfg.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
+	}
+	if matched, err = p.send(to, r, p.completion(to, traffic, kernel.DiscardNoSubscribers, ""), token); err == nil {
+		traffic.count(matched - len(to.inboxes))
+	}
+	return matched, err
+}
+
+// Options modify a publish to an MQTT topic.
+type Options struct {
+	// Retain also replaces the topic's retained message; an empty payload deletes it. The
+	// publish can then fail with CodeInvalidName and CodeLimit.
+	Retain bool
+	ID     kernel.DedupID // zero means none
+	QoS2   QoS2           // may be nil
+	// Ordered makes the publish part of the publisher's datagroup.Sequence. After one of those ends
+	// with CodeUnknown or CodeUnavailable, all later ones may fail with CodeUnknown.
+	Ordered bool
+}
+
+// QoS2 ties a publish to a packet ID of a session. A full queue refuses it for all its targets.
+type QoS2 interface {
+	// Completion gets the outcome in place of the publisher's; see Publisher.Track. If
+	// only some appends fail, the outcome is CodeFenced or CodeUnknown.
+	kernel.Completion
+	// Key is called for each append, in a stable order and before the first is made. It may
+	// block. skip leaves out an append that is known to be stored, and an error refuses the
+	// publish. inbox is set for the append to a group's inbox topic, which a resend may gain or
+	// lose; that must not change the keys of the others.
+	Key(loc kernel.Location, inbox bool) (key kernel.IdempotencyKey, skip bool, err error)
+	// Repeat reports whether non-durable subscribers have already been offered the message.
+	Repeat() bool
+}
+
+// Send is ToTopic with options.
+func (p *Publisher) Send(name string, r *kernel.Record, opt Options, token uint64) (matched int, err error) {
+	p.begin(opt)
+	defer p.end()
+	return p.ToTopic(name, r, token)
+}
+
+// Retain is Send with Options.Retain.
+func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched int, err error) {
+	return p.Send(name, r, Options{Retain: true}, token)
+}
+
+// begin sets the options of the current publish. It must precede routing; see transient.Barrier.
+func (p *Publisher) begin(opt Options) {
+	p.opt, p.joined = opt, false
+	if opt.Retain {
+		p.generation = p.s.cfg.Transient.Retains.Begin()
+	}
+}
+
+func (p *Publisher) end() {
+	if p.opt.Retain && !p.joined {
+		p.s.cfg.Transient.Retains.End(p.generation)
+	}
+	p.opt = Options{}
+}

@@ -1,0 +1,435 @@
+package publish
+
+import (
+	"encoding/binary"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// resolvedRoute is the result of routing one key against one table. Only keyless changes.
+type resolvedRoute struct {
+	targets      []target  // one per data group, followed by inboxes
+	inboxes      []target  // only their leaders know whether they want the message
+	delayed      []target  // one per delayed exchange; only in dynamic results
+	rewrites     []rewrite // their topics are in targets but not in partitioned
+	live         []*routing.Subscription
+	replies      []string         // direct reply-to addresses
+	key          string           // routing key or topic name
+	name         string           // topic name that live subscribers see
+	matched      int              // includes inboxes
+	partitioned  []*routing.Topic // all topics, if any has several partitions; nil else
+	reliableLink bool             // a confirm may have to wait for other nodes
+	dynamic      bool             // it depends on the whole message, see Publisher.dynamic
+	noQueue      bool             // to the default exchange, and no queue has that name
+	revision     uint64           // of the table
+	err          error
+	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
+	logs         routeLogs
+	keyless      keylessTargets
+}
+
+// targetsOf returns the appends that store r, whose deduplication ID is id.
+func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record, id kernel.DedupID) []target {
+	targets := to.targets
+	switch {
+	case to.partitioned == nil:
+	case len(r.Key) == 0:
+		targets = to.keylessTargets(s, r, id)
+	case string(r.Key) != to.key:
+		targets = to.targetsFor(s, r.Key)
+	}
+	if to.delayed != nil || to.logs.inboxes != nil {
+		return slices.Concat(targets, to.delayed, to.logs.inboxes)
+	}
+	return targets
+}
+
+// targetsFor returns to.targets for the partitions that key selects.
+func (to *resolvedRoute) targetsFor(s *Service, key []byte) []target {
+	targets := s.appendRewrites(to.revision, s.targets(to.revision, to.partitioned, key), to.rewrites, key)
+	return append(targets, to.inboxes...)
+}
+
+// addInboxes adds the inbox topics of a match. It may use the spare capacity of to.targets.
+func (to *resolvedRoute) addInboxes(s *Service, topics []*routing.Topic, names []kernel.InboxName) {
+	n := len(to.targets)
+	to.targets = s.appendInboxes(to.targets, topics, names)
+	to.inboxes = to.targets[n:]
+	to.matched += len(topics)
+}
+
+// onlyInboxes reports whether it depends on the inboxes whether the message has a target.
+func (to *resolvedRoute) onlyInboxes() bool { return to.matched > 0 && to.matched == len(to.inboxes) }
+
+func (to *resolvedRoute) addReplies(names []string) {
+	to.replies = names
+	to.matched += len(names)
+	to.reliableLink = to.reliableLink || len(names) > 0
+}
+
+// existingReplies returns a route without the reply addresses that have gone. Only with ask does it
+// wait for the answers of other nodes.
+func (p *Publisher) existingReplies(to *resolvedRoute, ask bool) *resolvedRoute {
+	tenant, replies := p.tenant.Name(), p.s.cfg.Replies
+	for _, name := range to.replies {
+		if ask && replies.Exists(tenant, name) || !ask && replies.MayExist(tenant, name) {
+			continue
+		}
+		rest := *to
+		rest.replies = slices.DeleteFunc(slices.Clone(to.replies), func(other string) bool { return other == name })
+		rest.matched--
+		to = &rest
+	}
+	return to
+}
+
+// compile builds a route from a match, without its inboxes. key selects the partition unless the
+// record has its own key.
+func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
+	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
+	p.revision, p.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
+	p.addReplies(m.Replies)
+	p.targets = s.targets(p.revision, m.Topics, []byte(key))
+	for _, t := range m.Topics {
+		if t.Partitions > 1 {
+			p.partitioned = m.Topics
+		}
+	}
+	return p
+}
+
+// routeCache caches recent routes and errors for one table and one version of the permissions.
+// Lookups do not allocate. Collisions replace entries and grow the cache up to maxSlots.
+// Beyond that, colliding routes go to the overflow cache.
+type routeCache struct {
+	table       *routing.Table
+	permissions *topology.Permissions
+	slots       []cacheSlot // a power of two of them
+	overflow    overflowCache
+}
+
+const (
+	minSlots = 4
+	maxSlots = 256
+	// maxCachedName bounds the memory that MQTT topic names take in the cache.
+	maxCachedName = 1024
+)
+
+type cacheSlot struct {
+	resolved      *resolvedRoute
+	exchange, key string
+	byName        bool
+}
+
+var cacheSeed = maphash.MakeSeed()
+
+// slot returns a route's cache slot, which is empty on a miss.
+func (c *routeCache) slot(table *routing.Table, permissions *topology.Permissions, byName bool, exchange, key string) *cacheSlot {
+	if c.table != table || c.permissions != permissions {
+		c.table, c.permissions = table, permissions
+		if c.slots == nil {
+			c.slots = make([]cacheSlot, minSlots)
+		}
+		clear(c.slots)
+		c.overflow.reset()
+	}
+	hash := maphash.String(cacheSeed, key)
+	s := &c.slots[hash&uint64(len(c.slots)-1)]
+	if s.resolved != nil && (s.key != key || s.exchange != exchange || s.byName != byName) {
+		if n := len(c.slots); n < maxSlots {
+			c.slots = make([]cacheSlot, 2*n)
+			s = &c.slots[hash&uint64(2*n-1)]
+		} else if other := c.overflow.slot(routeKey{exchange, key, byName}); other != nil {
+			return other
+		}
+		*s = cacheSlot{}
+	}
+	return s
+}
+
+// fill stores a route and returns it. It copies the strings, which may alias a network buffer.
+func (s *cacheSlot) fill(p *resolvedRoute, byName bool, exchange, key string) *resolvedRoute {
+	if cacheable(p.err) {
+		*s = cacheSlot{resolved: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
+	}
+	return p
+}
+
+// cacheable reports whether a route with this error, which may be nil, is cached. A denial is
+// not, because the permission check is what counts and logs it, and neither is a temporary error.
+func cacheable(err error) bool {
+	code := kernel.CodeOf(err)
+	return code != kernel.CodeAccessRefused && code != kernel.CodeUnavailable
+}
+
+// byKey returns the cached route for a publish to an exchange.
+func (p *Publisher) byKey(table *routing.Table, exchange, key string) *resolvedRoute {
+	s := p.cache.slot(table, p.client.Permissions(), false, exchange, key)
+	if s.resolved == nil {
+		return s.fill(p.s.resolveKey(p.client, table, exchange, strings.Clone(key)), false, exchange, key)
+	}
+	return s.resolved
+}
+
+// MayPublish reports whether the user has the permissions for ToExchange. It logs no denial, and
+// is cheap for a cached route, which is always a permitted one.
+func (p *Publisher) MayPublish(exchange, key string) bool {
+	table := p.tenant.Table()
+	s := p.cache.slot(table, p.client.Permissions(), false, exchange, key)
+	return s.resolved != nil || p.client.MayPublish(table, exchange, key)
+}
+
+// MayPublishName is MayPublish for ToTopic.
+func (p *Publisher) MayPublishName(name string) bool {
+	if len(name) <= maxCachedName && p.cache.slot(p.tenant.Table(), p.client.Permissions(), true, "", name).resolved != nil {
+		return true
+	}
+	return p.client.MayPublishName(name)
+}
+
+// resolveKey resolves a publish to an exchange. It checks permission before existence,
+// so that a refusal reveals nothing.
+func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange, key string) *resolvedRoute {
+	if err := c.Allow(kernel.Write, topology.KindExchange, exchange); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	if x, _, ok := table.Exchange(exchange); ok && x.Internal {
+		return &resolvedRoute{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
+			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.Tenant().Name())}
+	}
+	var m routing.Match
+	from := c.Sender()
+	msg := routing.Message{Key: key, Sender: from}
+	if !table.Route(&m, exchange, &msg) {
+		return &resolvedRoute{err: topology.NoExchange(c.Tenant().Name(), exchange)}
+	}
+	if err := c.AllowKeys(table, exchange, key); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	noQueue := missesQueue(exchange, &m)
+	logs := s.addLogs(nil, table, &m, &msg)
+	if err := from.Rights.Err(); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	p := s.compileFor(c, table, m, key, nameAt(exchange, key))
+	p.setLogs(logs)
+	p.addInboxes(s, m.Inboxes, m.Names)
+	p.noQueue = noQueue
+	p.traffic = s.countersOf(c.Tenant().Name(), exchange)
+	return p
+}
+
+// CheckDestinations returns the first error that a publish to one of the destinations
+// would cause: CodeNotFound or CodeAccessRefused. It publishes nothing.
+func (s *Service) CheckDestinations(c *topology.Client, list []kernel.Destination) error {
+	table := c.Tenant().Table()
+	for _, d := range list {
+		if err := s.resolveKey(c, table, d.Exchange, d.Key).err; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// missesQueue reports whether a publish to the default exchange matched no queue.
+func missesQueue(exchange string, m *routing.Match) bool {
+	return exchange == kernel.ExchangeDefault && len(m.Replies) == 0 && !slices.ContainsFunc(m.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })
+}
+
+// resolveName resolves a publish to an MQTT topic.
+func (s *Service) resolveName(c *topology.Client, table *routing.Table, name string) *resolvedRoute {
+	if err := c.AllowName(name); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	var m routing.Match
+	from := c.Sender()
+	msg := routing.Message{Sender: from}
+	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok {
+		if err := c.AllowReply(queue); err != nil {
+			return &resolvedRoute{err: err}
+		}
+		if topic, ok := table.Topic(kernel.Plain, queue); ok && !topic.Internal {
+			m.Topics = []*routing.Topic{topic}
+		} else if kernel.IsReply(queue) {
+			m.Replies = []string{queue}
+		}
+	} else {
+		table.RouteName(&m, name, &msg)
+	}
+	if len(name) > maxCachedName { // the caller has not copied it
+		m.Names = cloneNames(m.Names)
+	}
+	logs := s.addLogs(nil, table, &m, &msg)
+	if err := from.Rights.Err(); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	p := s.compileFor(c, table, m, name, name)
+	p.setLogs(logs)
+	p.addInboxes(s, m.Inboxes, m.Names)
+	p.traffic = s.countersOf(c.Tenant().Name(), kernel.ExchangeTopic)
+	return p
+}
+
+// byName returns the cached route for a publish to an MQTT topic.
+func (p *Publisher) byName(table *routing.Table, name string) *resolvedRoute {
+	if len(name) > maxCachedName {
+		return p.s.resolveName(p.client, table, name)
+	}
+	s := p.cache.slot(table, p.client.Permissions(), true, "", name)
+	if s.resolved == nil {
+		name = strings.Clone(name)
+		return s.fill(p.s.resolveName(p.client, table, name), true, "", name)
+	}
+	return s.resolved
+}
+
+// dynamic resolves routes that depend on more than the routing key. It caches target
+// sets and reuses its buffers, so a repeated route does not allocate.
+type dynamic struct {
+	msg    routing.Message
+	match  routing.Match
+	logs   logMatch
+	to     resolvedRoute // valid until the next call
+	name   string        // MQTT topic name of the message; empty for a publish to an exchange
+	s      *Service
+	client *topology.Client // nil for the broker's own messages
+
+	table *routing.Table
+	known []dynamicRoute // hash table by topic set; length is a power of two
+
+	targets []target           // of the last route with inboxes
+	names   []kernel.InboxName // its names; immutable
+}
+
+// dynamic returns the publisher's router for such routes, which most publishers never need.
+func (p *Publisher) dynamic() *dynamic {
+	if p.dynamicRouter == nil {
+		p.dynamicRouter = &dynamic{s: p.s, client: p.client}
+	}
+	return p.dynamicRouter
+}
+
+type dynamicRoute struct {
+	topics   []*routing.Topic
+	resolved *resolvedRoute
+}
+
+const dynamicSlots = 64
+
+// toExchange resolves a publish to an existing exchange. The result is valid until the
+// next call.
+func (d *dynamic) toExchange(table *routing.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
+	d.begin(r)
+	d.msg.Key = key
+	d.msg.More = opt.Keys
+	d.msg.Fields = opt.Fields
+	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
+	return d.resolve(table, exchange, key)
+}
+
+// toName is toExchange for an MQTT topic name.
+func (d *dynamic) toName(table *routing.Table, name string, r *kernel.Record) *resolvedRoute {
+	d.begin(r)
+	d.name = name
+	table.RouteName(&d.match, name, &d.msg)
+	return d.resolve(table, kernel.ExchangeDefault, name)
+}
+
+func (d *dynamic) begin(r *kernel.Record) {
+	d.name = ""
+	d.msg.Reset()
+	d.msg.Record, d.msg.Draw = r, rand.Uint64()
+	if d.client != nil {
+		d.msg.Sender = d.client.Sender()
+	} else {
+		d.msg.Sender, d.msg.System = topology.Sender{Rights: d.s.cfg.View.Directory().AllRights()}, true
+	}
+}
+
+// resolve builds the route from the current match. It has an error if a permission is not known.
+func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedRoute {
+	m := &d.match
+	noQueue := missesQueue(exchange, m)
+	logs := d.s.addLogs(&d.logs, table, m, &d.msg)
+	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue}
+	if from, ok := d.msg.Sender.(topology.Sender); ok {
+		d.to.err = from.Rights.Err()
+	}
+	d.to.setLogs(logs)
+	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
+	d.to.addReplies(m.Replies)
+	if len(m.Delayed) > 0 {
+		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More)
+	}
+	d.msg.Release()
+	// A publish to ExchangeTopic may be retained under its name.
+	d.to.name = d.name
+	if d.name == "" && (len(m.Live)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
+		d.to.name = nameAt(exchange, key)
+	}
+	if len(m.Topics) > 0 {
+		d.resolveTopics(table, key)
+	}
+	if len(m.Inboxes) > 0 {
+		if !slices.Equal(d.names, m.Names) {
+			d.names = cloneNames(m.Names)
+		}
+		d.to.targets = append(d.targets[:0], d.to.targets...)
+		d.to.addInboxes(d.s, m.Inboxes, d.names)
+		d.targets = d.to.targets
+	}
+	return &d.to
+}
+
+// resolveTopics sets the targets for the topics of the current match.
+func (d *dynamic) resolveTopics(table *routing.Table, key string) {
+	m := &d.match
+	if len(m.Options) > 0 && d.client != nil {
+		to := d.s.compileFor(d.client, table, *m, key, d.to.name)
+		d.to.targets = to.targets
+		d.to.partitioned = to.partitioned
+		d.to.rewrites = to.rewrites
+		return
+	}
+	if d.table != table {
+		d.table = table
+		if d.known == nil {
+			d.known = make([]dynamicRoute, dynamicSlots)
+		}
+		clear(d.known)
+	}
+	at := &d.known[hashTopics(m.Topics)%dynamicSlots]
+	if !slices.Equal(at.topics, m.Topics) {
+		topics := slices.Clone(m.Topics)
+		*at = dynamicRoute{topics, d.s.compile(table, routing.Match{Topics: topics}, "", "")}
+	}
+	d.to.targets, d.to.partitioned = at.resolved.targets, at.resolved.partitioned
+	if d.to.partitioned != nil && key != "" { // see targetsOf
+		d.to.targets = d.s.targets(d.to.revision, d.to.partitioned, []byte(key))
+	}
+}
+
+func hashTopics(topics []*routing.Topic) (h uint64) {
+	for _, t := range topics {
+		h = (h ^ binary.LittleEndian.Uint64(t.ID[:])) * 0x9e3779b97f4a7c15
+	}
+	return h >> 32
+}
+
+// nameAt is the topic name under which live subscribers see a publish.
+func nameAt(exchange, key string) string {
+	if exchange != kernel.ExchangeDefault {
+		return kernel.NameOfKey(key)
+	}
+	if topic, ok := kernel.TopicOfReplyKey(key); ok {
+		return topic
+	}
+	return key
+}

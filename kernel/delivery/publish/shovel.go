@@ -1,0 +1,60 @@
+package publish
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// NewShovelPublisher returns a publisher for a shovel or a topic route, whose waits end when stop is
+// closed. With atomic, a publish fails and stores nothing if one of its queues is full, so that
+// retries do not fill the others.
+func (s *Service) NewShovelPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion, atomic bool) *Publisher {
+	p := s.newPublisher(c, stop, done)
+	p.atomic = atomic
+	return p
+}
+
+// Fields returns the typed headers in the value of a kernel.HeaderTable, or nil.
+func (s *Service) Fields(table []byte) kernel.Fields { return s.cfg.Tables.Fields(table) }
+
+// ToQueue stores r in one queue or topic and nowhere else, whatever address r has, and without
+// deduplication. The user must be allowed to write to it as a topic, or to reach it through the
+// default exchange. Errors: CodeAccessRefused, CodeNotFound, and those of ToExchange.
+func (p *Publisher) ToQueue(name string, r *kernel.Record, token uint64) error {
+	if err := p.s.admit(p.stop); err != nil {
+		return err
+	}
+	if err := p.client.AllowReply(name); err != nil {
+		return err
+	}
+	table := p.tenant.Table()
+	topic, ok := table.Topic(kernel.Plain, name)
+	if !ok || !topic.Visible() {
+		return topology.NoQueue(p.tenant.Name(), name)
+	}
+	if !p.client.May(kernel.Write, topology.KindTopic, name) {
+		var m routing.Match
+		table.Route(&m, kernel.ExchangeDefault, &routing.Message{Key: name, Sender: p.client.Sender()})
+		if !slices.Contains(m.Topics, topic) {
+			return p.client.Allow(kernel.Write, topology.KindTopic, name)
+		}
+	}
+	if p.queue == nil || p.queue.key != name || p.queue.revision != table.Revision() {
+		p.queue = p.s.compile(table, routing.Match{Topics: []*routing.Topic{topic}}, name, name)
+	}
+	_, err := p.send(p.queue, r, p.sink, token)
+	return err
+}
+
+// PartitionOf returns the one of n partitions that Kafka's default partitioner picks for a key.
+func PartitionOf(key []byte, n int32) int32 { return int32(choose(key, int(n))) }
+
+// HasSubscribers reports whether ToTopic may have a target for a topic name. It is also true if
+// ToTopic would fail.
+func (p *Publisher) HasSubscribers(name string) bool {
+	to := p.byName(p.tenant.Table(), name)
+	return to.err != nil || to.dynamic || to.matched > 0
+}

@@ -1,0 +1,130 @@
+package retained
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained/retainedpb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+)
+
+// readTimeout bounds one read for a subscriber, including the wait for a leader.
+const readTimeout = 2 * time.Second
+
+// Cursor reads the retained messages that match a filter, by topic name. It works on any node
+// and continues after a failover. It is not safe for concurrent use.
+type Cursor struct {
+	s      *Service
+	tenant *metacache.Tenant
+	next   retainedpb.PageRequest
+	done   bool
+}
+
+// Open returns a cursor for a valid filter that is not shared. The cursor skips messages that
+// are retained after its first page, because a subscription receives those in order with other
+// publishes. Call transient.Service.Sync between subscribing and the first page.
+func (s *Service) Open(t *metacache.Tenant, filter string) *Cursor {
+	return &Cursor{s: s, tenant: t, next: retainedpb.PageRequest{Scope: []byte(Scope(t)), Filter: []byte(filter)}}
+}
+
+func (s *Service) home(t *metacache.Tenant) retainedpb.RetainedClient {
+	return retainedpb.NewRetainedClient(s.cfg.Router.At(t.Home()))
+}
+
+// Next returns up to max messages, stopping once their size reaches bytes. It skips expired
+// messages. more reports whether others may follow. It calls admit before reading a message of
+// at least kernel.LargeDelivery bytes; if admit returns false, the next call starts with that
+// message. Without a leader it fails with CodeUnavailable after two seconds. After an error, the
+// messages returned with it are valid and Next can be called again.
+func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel.Retained, more bool, err error) {
+	if c.done {
+		return nil, false, nil
+	}
+	c.next.MaxMessages, c.next.MaxBytes = uint32(max), int64(bytes)
+	page, err := c.page()
+	if err != nil {
+		return nil, true, unavailable(err)
+	}
+	c.next.Newest, list = &page.Newest, make([]kernel.Retained, 0, len(page.Messages))
+	for _, m := range page.Messages {
+		r, ok := kernel.Retained{Name: string(m.Name), Record: m.Record.Kernel(), Version: m.Version}, true
+		if m.Record == nil {
+			c.next.From = m.Name
+			if !admit(int(m.Size)) {
+				return list, true, nil
+			}
+			if r.Record, ok, err = c.s.Again(c.tenant, r.Name, r.Version); err != nil {
+				return list, true, err
+			}
+		}
+		if ok {
+			list = append(list, r)
+		}
+	}
+	c.next.From, c.done = page.Next, !page.More
+	return list, page.More, nil
+}
+
+func (c *Cursor) page() (*retainedpb.PageResponse, error) {
+	ctx, cancel := context.WithTimeout(c.s.ctx, readTimeout)
+	defer cancel()
+	if st := c.s.store(c.tenant.Home().Group); st != nil { // a direct call saves a copy of the page
+		if page, err := st.Page(ctx, &c.next); st.checkTerm() == nil {
+			return page, err
+		}
+	}
+	return c.s.home(c.tenant).Page(ctx, &c.next)
+}
+
+// Again rereads one version of a retained message. ok is false if it was replaced, deleted or
+// has expired. Without a leader it fails with CodeUnavailable after two seconds.
+func (s *Service) Again(t *metacache.Tenant, name string, version uint64) (r kernel.Record, ok bool, err error) {
+	ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
+	defer cancel()
+	m, err := s.home(t).Get(ctx, &retainedpb.GetRequest{Scope: []byte(Scope(t)), Name: []byte(name), Version: version})
+	return m.GetRecord().Kernel(), m.GetRecord() != nil, unavailable(err)
+}
+
+// Count returns the number of a tenant's retained messages.
+func (s *Service) Count(ctx context.Context, t *metacache.Tenant) (int, error) {
+	count, err := s.home(t).Count(ctx, &retainedpb.CountRequest{Scope: []byte(Scope(t))})
+	return int(count.GetMessages()), unavailable(err)
+}
+
+// unavailable turns CodeUnknown into CodeUnavailable, because a read has no effect.
+func unavailable(err error) error {
+	if kernel.CodeOf(err) == kernel.CodeUnknown {
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to read retained messages: %v", err)
+	}
+	return err
+}
+
+// Browse calls fn for the retained messages that match an MQTT filter, in topic order and
+// starting after the given topic, until fn returns false. It skips topics that the user may not
+// subscribe to. Errors: CodeAccessRefused, CodeInvalidName, CodeUnavailable, or ctx's.
+func (s *Service) Browse(ctx context.Context, c *topology.Client, filter, after string, fn func(topic string, r *kernel.Record) bool) error {
+	if err := kernel.CheckFilter(filter); err != nil {
+		return err
+	}
+	if err := c.Allow(kernel.Read, topology.KindExchange, kernel.ExchangeTopic); err != nil {
+		return err
+	}
+	const pageMessages, pageBytes = 256, 1 << 20
+	cursor := s.Open(c.Tenant(), filter)
+	cursor.next.From = []byte(after)
+	for !cursor.done && ctx.Err() == nil {
+		cursor.next.Newest = nil // there is no subscription to receive later messages
+		list, _, err := cursor.Next(pageMessages, pageBytes, func(int) bool { return true })
+		if err != nil {
+			return err
+		}
+		for i := range list {
+			if m := &list[i]; m.Name != after && c.Rights().MayName(kernel.Read, m.Name) && !fn(m.Name, &m.Record) {
+				return nil
+			}
+		}
+	}
+	return ctx.Err()
+}

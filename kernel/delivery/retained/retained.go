@@ -1,0 +1,184 @@
+// Package retained stores MQTT retained messages.
+//
+// They are key-value state of their tenant's home group, written with the publish, so each topic
+// has the value of its last publish in log order. The group's leader indexes them, enforces their
+// limits and deletes those that expire. Any node can read them. docs/internals/formats/retained.md describes
+// the encoding.
+package retained
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained/retainedpb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// Limits bounds retained messages. Zero values select the defaults.
+type Limits struct {
+	// A tenant may have Messages (2,000,000), which with their names may take Bytes (1 GiB). A
+	// publish that would exceed them is refused.
+	Messages int
+	Bytes    int64
+	// Memory is how many bytes of small messages a node caches (64 MiB).
+	Memory int64
+}
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Router     *rpc.Router
+	View       *metacache.View
+	Controller *controller.Client
+	Host       *leader.Host
+	Limits     Limits
+	Discards   *kernel.Discards
+	Now        func() time.Time // nil selects time.Now
+	Logger     zerolog.Logger
+}
+
+// Service is a node's access to retained messages. It is safe for concurrent use.
+type Service struct {
+	cfg     Config
+	budget  *Budget
+	ctx     context.Context
+	cancel  context.CancelFunc
+	unwatch func()
+	running sync.WaitGroup
+
+	mu     sync.RWMutex
+	stores map[uint32]*indexer // of the data groups that this node leads
+}
+
+// New returns a Service. It must be called before the host leads a group.
+func New(cfg Config) *Service {
+	l := &cfg.Limits
+	l.Messages = cmp.Or(max(l.Messages, 0), 2_000_000)
+	l.Bytes = cmp.Or(max(l.Bytes, 0), 1<<30)
+	l.Memory = cmp.Or(max(l.Memory, 0), 64<<20)
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), stores: make(map[uint32]*indexer)}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.unwatch = cfg.View.Watch(s.watch)
+	cfg.Host.OnKV(func(group uint32, index uint64, written []kernel.KV) {
+		if st := s.store(group); st != nil {
+			st.apply(index, written)
+		}
+	})
+	cfg.Host.OnPut(func(loc kernel.Location, puts []kernel.KV) error {
+		if st := s.store(loc.Group); st != nil {
+			return st.checkLimits(puts)
+		}
+		return nil
+	})
+	cfg.Host.OnLead(s.lead)
+	return s
+}
+
+// Close stops the background work.
+func (s *Service) Close() {
+	s.unwatch()
+	s.mu.Lock()
+	s.cancel()
+	s.mu.Unlock()
+	s.running.Wait()
+}
+
+// lead serves a data group for one term.
+func (s *Service) lead(l *leader.Leader) {
+	group := l.Location().Group
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if group == 0 || s.ctx.Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(l.Context())
+	st := newIndexer(ctx, s, l)
+	s.stores[group] = st
+	s.cfg.Router.Register(ctx, l.Location(), &retainedpb.Retained_ServiceDesc, st)
+	s.running.Go(func() {
+		defer context.AfterFunc(s.ctx, cancel)()
+		defer cancel()
+		st.run()
+		s.mu.Lock()
+		if s.stores[group] == st {
+			delete(s.stores, group)
+		}
+		s.mu.Unlock()
+		st.release()
+	})
+}
+
+// store returns the store of a data group, or nil if this node does not lead it.
+func (s *Service) store(group uint32) *indexer {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.stores[group]
+}
+
+// watch starts a sweep when a tenant may have been deleted.
+func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
+	dropped := changes == nil
+	for _, op := range changes {
+		_, is := op.(catalog.DropTenant)
+		dropped = dropped || is
+	}
+	if !dropped {
+		return
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, st := range s.stores {
+		st.sweepAt(1)
+	}
+}
+
+// Len returns the number of retained messages in the data groups that this node leads.
+func (s *Service) Len() (n int) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, t := range s.cfg.View.Tenants() {
+		if st := s.stores[t.Home().Group]; st != nil {
+			n += st.index(Scope(t)).Len()
+		}
+	}
+	return n
+}
+
+// Bytes returns the size of a tenant's retained messages and their names, or 0 unless this node
+// leads its home group.
+func (s *Service) Bytes(t *metacache.Tenant) int64 {
+	if st := s.store(t.Home().Group); st != nil {
+		return st.index(Scope(t)).Bytes()
+	}
+	return 0
+}
+
+// Scope returns the name of a tenant in keys. It differs from that of any deleted tenant, whose
+// messages are removed in the background.
+func Scope(t *metacache.Tenant) string { return t.Name() + "@" + strconv.FormatUint(t.Created(), 10) }
+
+// Put returns the write to the tenant's home group that retains r, or that deletes the topic's
+// message if r is empty. The leader refuses it with CodeLimit beyond the Limits. Errors:
+// CodeInvalidName.
+func Put(t *metacache.Tenant, name string, r *kernel.Record) (kv kernel.KV, err error) {
+	if err := CheckTopic(name); err != nil {
+		return kv, err
+	}
+	kv.Key = Key(Scope(t), name)
+	if len(r.Value) > 0 {
+		kv.Value = Value(name, r)
+	}
+	return kv, nil
+}

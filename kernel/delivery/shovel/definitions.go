@@ -1,0 +1,226 @@
+package shovel
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+const (
+	// maxShovels limits the shovels of a tenant, and maxUserMoves the unfinished moves of a user in
+	// it, because a move needs no tag. keptMoves is how many finished moves a tenant lists.
+	maxShovels   = 10000
+	maxUserMoves = 16
+	keptMoves    = 50
+
+	changeTimeout = 30 * time.Second
+)
+
+func decodeSpec(value []byte) (*Spec, bool) {
+	spec := new(Spec)
+	return spec, json.Unmarshal(value, spec) == nil
+}
+
+func specIn(state *catalog.State, tenant, name string) (*Spec, bool) {
+	value, ok := state.Value(topology.ShovelKey(tenant, name))
+	if !ok {
+		return nil, false
+	}
+	return decodeSpec(value)
+}
+
+// decoded is a Spec and the catalog value that it came from.
+type decoded struct {
+	value []byte
+	spec  *Spec
+}
+
+// specs returns the shovels whose keys have a prefix, by tenant and name. A definition has the same
+// pointer for as long as it is unchanged.
+func (s *Service) specs(state *catalog.State, prefix string) (list []*Spec) {
+	state.Values(prefix, func(key string, value []byte) {
+		if v, ok := s.decoded.Load(key); ok && slices.Equal(v.(decoded).value, value) {
+			list = append(list, v.(decoded).spec)
+		} else if spec, ok := decodeSpec(value); ok {
+			s.decoded.Store(key, decoded{value, spec})
+			list = append(list, spec)
+		}
+	})
+	return list
+}
+
+// List returns the shovels of a tenant by name.
+func (s *Service) List(tenant string) []*Spec {
+	return s.specs(s.cfg.View.State(), topology.ShovelKey(tenant, ""))
+}
+
+// Get returns a shovel.
+func (s *Service) Get(tenant, name string) (*Spec, bool) {
+	return specIn(s.cfg.View.State(), tenant, name)
+}
+
+func noShovel(tenant, name string) error {
+	return kernel.Errorf(kernel.CodeNotFound, kindShovel, name, "no shovel '%s' in vhost '%s'", name, tenant)
+}
+
+// change commits what edit makes of a shovel, which is nil if there is none. A nil result deletes
+// it. edit may be called several times. change returns the definitions before and after.
+func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx *controller.Tx, old *Spec) (*Spec, error)) (old, next *Spec, err error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err = s.cfg.Controller.Update(ctx, func(tx *controller.Tx) (err error) {
+		tx.RLock(tenant)
+		tx.Lock(topology.ShovelKey(tenant, ""))
+		if _, ok := tx.State.Tenant(tenant); !ok {
+			return topology.NoTenant(tenant)
+		}
+		old, _ = specIn(tx.State, tenant, name)
+		if next, err = edit(tx, old); err != nil || next == old {
+			return err
+		}
+		op := catalog.PutValue{Key: topology.ShovelKey(tenant, name)}
+		if next != nil {
+			if op.Value, err = json.Marshal(next); err != nil {
+				return err
+			}
+		}
+		tx.Add(op)
+		return nil
+	})
+	if err == nil && old != nil && (next == nil || next.Source.identity() != old.Source.identity()) {
+		s.deleteOwnQueue(ctx, old)
+	}
+	return old, next, err
+}
+
+// Put creates or replaces a shovel. A replaced one keeps its progress if its source is the same and
+// it has not finished, and keeps each password for which the new URI has Redacted. A shovel that
+// lacks a password is stored as stopped.
+//
+// The caller decides who may name spec.User and who may reach other brokers. If authorize is set,
+// that user must now have the permissions that the shovel needs; otherwise it may start out
+// blocked. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
+func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
+	if err := spec.Check(); err != nil {
+		return false, err
+	}
+	if err := users.CheckRunsAs(kindShovel, spec.User); err != nil && spec.Subject == "" {
+		return false, err
+	}
+	if encoded, err := json.Marshal(&spec); err != nil || len(encoded) > maxSpecBytes {
+		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name, "the definition must be valid JSON of at most %d bytes", maxSpecBytes)
+	}
+	if s.cfg.Protocols == nil {
+		return false, kernel.Errorf(kernel.CodeNotImplemented, kindShovel, spec.Name, "this broker has no shovels")
+	}
+	if authorize {
+		if err := s.authorize(&spec); err != nil {
+			return false, err
+		}
+	}
+	old, next, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+		next := spec
+		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
+		if old == nil {
+			next.Stopped = next.Stopped || next.LacksPassword()
+			return &next, s.makeRoom(tx, &next)
+		}
+		next.Source.restorePasswords(&old.Source)
+		next.Target.restorePasswords(&old.Target)
+		next.Stopped = next.Stopped || next.LacksPassword()
+		if old.Result == nil && old.Source.identity() == next.Source.identity() && old.Until == next.Until && old.Count == next.Count {
+			next.ID, next.Created = old.ID, old.Created
+		}
+		return &next, nil
+	})
+	if err == nil && !next.Source.Remote() && !next.Stopped {
+		// A subscription is then in force when Put returns. The shovel repeats this and reports a failure.
+		_ = s.declareSource(ctx, next)
+	}
+	return old == nil, err
+}
+
+// makeRoom checks the limits for a new shovel, and deletes the oldest finished moves.
+func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
+	all := s.specs(tx.State, topology.ShovelKey(spec.Tenant, ""))
+	var finished []*Spec
+	moves := 0
+	for _, other := range all {
+		switch {
+		case other.Parameters != nil:
+		case other.Result != nil:
+			finished = append(finished, other)
+		case other.User == spec.User:
+			moves++
+		}
+	}
+	switch {
+	case len(all) >= maxShovels:
+		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the vhost (limit %d)", maxShovels)
+	case spec.Parameters == nil && moves >= maxUserMoves:
+		return kernel.Errorf(kernel.CodeLimit, "", "", "too many unfinished moves of user '%s' in the vhost (limit %d)", spec.User, maxUserMoves)
+	}
+	slices.SortFunc(finished, func(a, b *Spec) int { return a.Created.Compare(b.Created) })
+	for _, old := range finished[:max(len(finished)-keptMoves, 0)] {
+		tx.Add(catalog.PutValue{Key: topology.ShovelKey(old.Tenant, old.Name)})
+	}
+	return nil
+}
+
+// Delete deletes a shovel. Messages that it has not moved stay at the source, unless that is a
+// queue which the shovel made for itself. Errors: CodeNotFound.
+func (s *Service) Delete(ctx context.Context, tenant, name string) error {
+	_, _, err := s.change(ctx, tenant, name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+		if old == nil {
+			return nil, noShovel(tenant, name)
+		}
+		return nil, nil
+	})
+	return err
+}
+
+// SetStopped stops or starts a shovel, which keeps its progress. Errors: CodeNotFound, and
+// CodePrecondition if it has finished or lacks a password.
+func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped bool) error {
+	_, _, err := s.change(ctx, tenant, name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+		switch {
+		case old == nil:
+			return nil, noShovel(tenant, name)
+		case old.Result != nil:
+			return nil, kernel.Errorf(kernel.CodePrecondition, kindShovel, name, "shovel '%s' has finished", name)
+		case !stopped && old.LacksPassword():
+			return nil, kernel.Errorf(kernel.CodePrecondition, kindShovel, name, "shovel '%s' %s", name, reasonNoPassword)
+		}
+		next := *old
+		next.Stopped = stopped
+		return &next, nil
+	})
+	return err
+}
+
+const reasonNoPassword = "has a URI whose password is " + Redacted + "; set it again with the password"
+
+// finish records the result of a shovel, or deletes it, unless it has been replaced.
+func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
+	_, _, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+		switch {
+		case old == nil || old.ID != spec.ID:
+			return old, nil
+		case old.DeleteWhenDone && result.Refused == 0:
+			return nil, nil
+		}
+		next := *old
+		next.Result = &result
+		return &next, nil
+	})
+	return err
+}

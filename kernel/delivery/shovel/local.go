@@ -1,0 +1,229 @@
+package shovel
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// A source in this cluster is always a share group. For an exchange, a topic, a stream or an MQTT
+// filter, the shovel declares a queue of its own, which is deleted with it.
+
+// ownPrefix begins the name of such a queue.
+const ownPrefix = "shovel."
+
+// ownName returns the name of such a queue or share group. Shovels of different tenants may have
+// one name and one source, and each must get all its messages.
+func ownName(spec *Spec) string {
+	if spec.Source.Tenant == spec.Tenant {
+		return ownPrefix + spec.Name
+	}
+	sum := sha256.Sum256([]byte(spec.Tenant))
+	return fmt.Sprintf("%s%s.%x", ownPrefix, spec.Name, sum[:8])
+}
+
+// client returns a client with the current permissions of a shovel's user in a tenant.
+func (s *Service) client(spec *Spec, tenant string) (*topology.Client, error) {
+	t, ok := s.cfg.View.Tenant(tenant)
+	if !ok {
+		return nil, topology.NoTenant(tenant)
+	}
+	if spec.User == "" {
+		return s.cfg.Topology.Operator(t), nil
+	}
+	c := s.cfg.Topology.Actor(t, spec.User)
+	if spec.Subject != "" {
+		c = s.cfg.Topology.StoredActor(t, spec.Subject)
+	}
+	return c, c.CheckAccess()
+}
+
+// sourceQueue returns the name of the queue that a shovel reads in this cluster, and whether it is
+// the shovel's own.
+func sourceQueue(state *catalog.State, spec *Spec) (name string, own bool) {
+	e := &spec.Source
+	if e.Exchange != nil {
+		return ownName(spec), true
+	}
+	topic := e.Topic
+	if e.Queue != "" {
+		t, ok := state.Topic(e.Tenant, kernel.Plain, e.Queue)
+		if !ok || t.Queue == nil || t.Queue.Type != kernel.Stream {
+			return e.Queue, false
+		}
+		topic = e.Queue
+	}
+	return kernel.ShareGroupAddress{Group: ownName(spec), Topic: topic}.String(), true
+}
+
+// findQueue returns the share group of a queue or share address, or nil, and its topic.
+func findQueue(state *catalog.State, tenant, name string) (*kernel.Topic, *catalog.ShareGroup) {
+	addr := kernel.QueueAddress(tenant, name)
+	if kernel.IsShare(name) {
+		share, _, err := kernel.ParseShare(tenant, name)
+		if err != nil {
+			return nil, nil
+		}
+		addr, _ = metacache.ExistingGroup(state, share, func(kernel.ShareGroupAddress) bool { return true })
+	}
+	return metacache.Lookup(state, addr)
+}
+
+// findSource returns the share group that a shovel reads in this cluster, or nil, and its topic.
+func findSource(state *catalog.State, spec *Spec) (*kernel.Topic, *catalog.ShareGroup) {
+	if spec.Source.Remote() {
+		return nil, nil
+	}
+	name, _ := sourceQueue(state, spec)
+	return findQueue(state, spec.Source.Tenant, name)
+}
+
+// locate returns the data group whose leader runs a shovel: that of its source, so that the two
+// fail together and the order survives, or else the tenant's home group.
+func locate(state *catalog.State, spec *Spec) kernel.Location {
+	if topic, g := findSource(state, spec); g != nil {
+		return topic.Location
+	}
+	if t, ok := state.Tenant(spec.Tenant); ok {
+		return kernel.Location{Group: t.Home}
+	}
+	return kernel.Location{}
+}
+
+// authorize checks the permissions of a shovel's user, as far as they do not depend on a message.
+func (s *Service) authorize(spec *Spec) error {
+	if !spec.Source.Remote() {
+		if err := s.authorizeSource(spec); err != nil {
+			return err
+		}
+	}
+	e := &spec.Target
+	if e.Remote() {
+		return nil
+	}
+	c, err := s.client(spec, e.Tenant)
+	switch {
+	case err != nil:
+		return err
+	case e.Queue != "":
+		if err := c.AllowReply(e.Queue); err != nil || spec.Parameters != nil {
+			return err
+		}
+		_, _, err = s.queueFor(c, e.Queue)
+		return err
+	case e.Exchange != nil:
+		return c.Allow(kernel.Write, topology.KindExchange, *e.Exchange)
+	case e.Protocol == Kafka:
+		return c.Allow(kernel.Write, topology.KindTopic, e.Topic)
+	case e.Protocol == MQTT:
+		return c.Allow(kernel.Write, topology.KindExchange, kernel.ExchangeTopic)
+	}
+	return nil
+}
+
+// authorizeSource checks that a shovel's user may read its source in this cluster.
+func (s *Service) authorizeSource(spec *Spec) error {
+	e := &spec.Source
+	c, err := s.client(spec, e.Tenant)
+	if err != nil {
+		return err
+	}
+	state := s.cfg.View.State()
+	name, own := sourceQueue(state, spec)
+	if err := c.Allow(kernel.Read, topology.KindQueue, name); err != nil {
+		return err
+	}
+	if e.Exchange != nil {
+		if err := c.Allow(kernel.Read, topology.KindExchange, *e.Exchange); err != nil {
+			return err
+		}
+	}
+	topic, g := findQueue(state, e.Tenant, name)
+	switch {
+	case spec.Parameters == nil && own:
+		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, e.Queue, "messages cannot be removed from stream '%s'", e.Queue)
+	case spec.Parameters == nil && g == nil, g != nil && !topic.Visible():
+		return topology.NoQueue(e.Tenant, name)
+	case g != nil:
+		return c.AllowGroup(g.Address)
+	}
+	return nil
+}
+
+// declareSource creates what a shovel reads in this cluster, if it is missing.
+func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
+	e := &spec.Source
+	c, err := s.client(spec, e.Tenant)
+	if err != nil {
+		return err
+	}
+	state := s.cfg.View.State()
+	name, own := sourceQueue(state, spec)
+	if _, g := findQueue(state, e.Tenant, name); g == nil {
+		q := topology.QueueSpec{Name: name, Durable: true}
+		switch _, exists := c.Topic(cmp.Or(e.Queue, e.Topic)); {
+		case !own:
+			return s.declareQueue(ctx, c, e)
+		case e.Protocol == Kafka && !exists:
+			return topology.NoTopic(e.Topic)
+		case e.Protocol != MQTT && e.Exchange == nil:
+			q.Start = kernel.Position{Kind: kernel.AtStart}
+		}
+		if _, err := c.DeclareQueue(ctx, q); err != nil {
+			return err
+		}
+	}
+	if e.Exchange == nil {
+		return nil
+	}
+	return c.Bind(ctx, kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")})
+}
+
+// declareQueue creates the missing queue of an endpoint, unless that is predeclared.
+func (s *Service) declareQueue(ctx context.Context, c *topology.Client, e *Endpoint) error {
+	if e.Predeclared {
+		return topology.NoQueue(e.Tenant, e.Queue)
+	}
+	q := topology.QueueSpec{Name: e.Queue, Durable: true, Type: c.DefaultQueueType(e.Queue)}
+	if err := s.cfg.Protocols.QueueSpec(&q, e.Tenant, e.QueueArguments); err != nil {
+		return err
+	}
+	_, err := c.DeclareQueue(ctx, q)
+	return err
+}
+
+// deleteOwnQueue deletes the queue that a shovel has declared for itself, if there is one.
+func (s *Service) deleteOwnQueue(ctx context.Context, spec *Spec) {
+	name, own := sourceQueue(s.cfg.View.State(), spec)
+	if !own || spec.Source.Remote() {
+		return
+	}
+	c, err := s.client(spec, spec.Source.Tenant)
+	if err == nil {
+		_, err = c.DeleteQueue(ctx, name, false, false)
+	}
+	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+		s.cfg.Logger.Warn().Err(err).Str("vhost", spec.Source.Tenant).Str("queue", name).
+			Msg("failed to delete the queue of a shovel; it collects messages until it is deleted")
+	}
+}
+
+// queueFor returns the topic and share group in which a message for a queue is stored. The group
+// is nil for a topic that is no queue. Errors: CodeNotFound, CodePrecondition.
+func (s *Service) queueFor(c *topology.Client, name string) (*kernel.Topic, *catalog.ShareGroup, error) {
+	state := s.cfg.View.State()
+	topic, g := findQueue(state, c.Tenant().Name(), name)
+	switch {
+	case topic == nil || !topic.Visible() || g == nil && kernel.IsShare(name):
+		return nil, nil, topology.NoQueue(c.Tenant().Name(), name)
+	case kernel.IsShare(name) && !g.Address.IsOwn() && (topic.Kind != kernel.Plain || state.ShareGroupCount(topic.ID) > 1):
+		return nil, nil, kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, name, "a message cannot be added to this share group alone")
+	}
+	return topic, g, nil
+}

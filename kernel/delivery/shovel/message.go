@@ -1,0 +1,160 @@
+package shovel
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// Message is a message on its way from a Source to a Target.
+type Message struct {
+	// The source sets these. View owns its memory, and is nil only with Invalid or Omit.
+	View       *kernel.View
+	Topic      string // the queue or topic that it was read from
+	Partition  int32
+	Partitions int32 // of Topic, or 0 if it has none
+	Offset     int64
+	Receipt    any   // what else the source needs to settle it
+	Invalid    error // if set, the message cannot be published anywhere
+	Omit       bool  // settle it without publishing it
+
+	// Exchange and Key are the destination, which is set before Target.Send. Key is the routing
+	// key, the name of the queue or topic, or the MQTT topic name.
+	Exchange, Key string
+
+	// Err is the outcome of the latest attempt. It is nil once the target has stored the message.
+	Err error
+
+	looped bool // omitted because the target has had it
+}
+
+// refusal is an outcome for which the message is at fault, and not the target.
+type refusal struct{ error }
+
+// Unwrap returns the cause.
+func (r refusal) Unwrap() error { return r.error }
+
+// Refusal marks err as the fault of one message: it is unroutable, oversized or not permitted, and
+// other messages may succeed.
+func Refusal(err error) error { return refusal{err} }
+
+func isRefusal(err error) bool {
+	_, ok := errors.AsType[refusal](err)
+	return ok
+}
+
+// ErrUnroutable is the outcome of a publish that reached nobody.
+var ErrUnroutable = Refusal(errors.New("no queue matches the routing key"))
+
+// NewView encodes a record. With brokerEncoded its reserved headers count, as for a record that an
+// adapter has built. Without, it is like a Kafka producer's. The result does not alias r.
+func NewView(r *kernel.Record, brokerEncoded bool) (*kernel.View, error) {
+	var b record.Builder
+	if brokerEncoded {
+		b.SetAttributes(record.AttrBrokerEncoded)
+	}
+	b.Append(r)
+	var it record.Iter
+	if err := it.Reset(b.Bytes(), nil); err != nil {
+		return nil, err
+	}
+	if !it.Next() {
+		return nil, it.Err()
+	}
+	return new(*it.View()), nil
+}
+
+// PartitionIn returns the message's partition in a topic with n partitions: its own if the source
+// has as many, and otherwise the one of its key.
+func (m *Message) PartitionIn(n int32) int32 {
+	if m.Partitions == n || m.View.Key == nil {
+		return m.Partition % n
+	}
+	return publish.PartitionOf(m.View.Key, n)
+}
+
+// address is where a message was published, as AMQP and MQTT consumers see it.
+type address struct {
+	exchange, key string
+	name          string // MQTT topic name
+	ownKey        bool   // the record's key is not the address
+}
+
+// reserved returns a header that counts only if the broker wrote it.
+func reserved(v *kernel.View, name string) ([]byte, bool) {
+	if !v.IsBrokerEncoded() {
+		return nil, false
+	}
+	return v.Header(name)
+}
+
+// address follows the section Addresses of docs/reference/properties.md.
+func (m *Message) address() address {
+	key, ownKey := reserved(m.View, kernel.HeaderRoute)
+	if !ownKey {
+		key = m.View.Key
+	}
+	a := address{key: string(key), name: string(key), ownKey: ownKey}
+	if exchange, ok := reserved(m.View, kernel.HeaderExchange); ok {
+		a.exchange = string(exchange)
+		if a.exchange != kernel.ExchangeDefault && !kernel.KeyIsName(a.key) {
+			a.name = kernel.NameOfKey(a.key)
+		}
+		return a
+	}
+	if _, ok := reserved(m.View, kernel.HeaderQoS); ok {
+		a.exchange, a.key = kernel.ExchangeTopic, kernel.KeyOfName(a.name)
+		return a
+	}
+	return address{key: m.Topic, name: m.Topic, ownKey: true}
+}
+
+// headerDigits holds the header values "0", "1" and "2".
+var headerDigits = [...][]byte{[]byte("0"), []byte("1"), []byte("2")}
+
+// copyRecord sets r, whose header slice it reuses, to a record that the broker may encode as its
+// own. A Kafka producer's headers get a prefix where the broker would trust them. r aliases v.
+func copyRecord(r *kernel.Record, v *kernel.View) {
+	*r = kernel.Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp, Headers: r.Headers[:0]}
+	own := v.IsBrokerEncoded()
+	it := v.Headers()
+	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
+		name := string(key)
+		if !own && (strings.HasPrefix(name, kernel.HeaderReserved) || name == kernel.HeaderUserID || kernel.IsDeathHeader(name)) {
+			name = kernel.HeaderUser + name
+		}
+		addHeader(r, name, value)
+	}
+	if !own {
+		addHeader(r, kernel.HeaderFromKafka, headerDigits[1])
+	}
+}
+
+func addHeader(r *kernel.Record, name string, value []byte) {
+	r.Headers = append(r.Headers, kernel.Header{Key: name, Value: value})
+}
+
+func removeHeaders(r *kernel.Record, names ...string) {
+	r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return slices.Contains(names, h.Key) })
+}
+
+// setKey replaces the routing key or topic name of r, and keeps a record key of its own.
+func setKey(r *kernel.Record, key string, ownKey bool) {
+	removeHeaders(r, kernel.HeaderRoute)
+	if ownKey {
+		addHeader(r, kernel.HeaderRoute, []byte(key))
+	} else {
+		r.Key = []byte(key)
+	}
+}
+
+// setAddress makes r a message that was published to an exchange.
+func setAddress(r *kernel.Record, exchange, key string, ownKey bool) {
+	removeHeaders(r, kernel.HeaderExchange)
+	r.Headers = slices.Insert(r.Headers, 0, kernel.Header{Key: kernel.HeaderExchange, Value: []byte(exchange)})
+	setKey(r, key, ownKey)
+}

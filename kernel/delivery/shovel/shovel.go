@@ -1,0 +1,343 @@
+package shovel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+)
+
+// saveInterval is how often a shovel stores its counts if it has no position to store.
+const saveInterval = time.Second
+
+// shovelTask runs one definition of a shovel.
+type shovelTask struct {
+	runner
+	s      *Service
+	spec   *Spec
+	leader *leader.Leader
+
+	sourceBroker, targetBroker string // see brokerOf
+	position                   Log    // the open source, if it is a log
+	saved                      time.Time
+
+	progressMu sync.Mutex
+	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine changes it
+}
+
+func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
+	t := &shovelTask{s: s, spec: spec, leader: l}
+	t.runner = runner{
+		task: t, maxBackoff: cmp.Or(spec.MaxBackoff, defaultMaxBackoff), passRefused: spec.IsMove(),
+		log: s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger(),
+	}
+	return t
+}
+
+// runToEnd runs the shovel until ctx ends or its result is in the catalog.
+func (t *shovelTask) runToEnd(ctx context.Context) {
+	finished := t.run(ctx)
+	if t.progress == nil {
+		return
+	}
+	last, cancel := context.WithTimeout(t.leader.Context(), stopWait)
+	defer cancel()
+	_ = t.save(last) // it adds only counts, and fails if the term has ended
+	for finished && ctx.Err() == nil {
+		result := statusOf(counts(t.progress))
+		result.State, result.Lag = Finished, 0
+		err := t.s.finish(context.WithoutCancel(ctx), t.spec, result)
+		if err == nil {
+			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).Msg("shovel has finished")
+			return
+		}
+		t.pause(ctx, err)
+	}
+}
+
+var errNotLeader = errors.New("this node is no longer certain to be the leader")
+
+func (t *shovelTask) admit(ctx context.Context) error {
+	if err := t.s.cfg.Publish.AwaitLease(ctx); err != nil {
+		return err
+	}
+	if !t.leader.HasLease() {
+		return errNotLeader
+	}
+	if t.progress == nil {
+		progress, err := loadProgress(t.leader, t.spec.ID)
+		if err != nil {
+			return err
+		}
+		t.update(func() { t.progress = progress })
+	}
+	if t.spec.Source.Remote() {
+		return nil
+	}
+	return t.s.authorizeSource(t.spec)
+}
+
+// update changes the progress.
+func (t *shovelTask) update(change func()) {
+	t.progressMu.Lock()
+	defer t.progressMu.Unlock()
+	change()
+}
+
+// dial opens a remote endpoint at the first of its URIs that works.
+func dial[T any](e *Endpoint, open func(uri string) (T, error)) (opened T, err error) {
+	for _, uri := range e.URIs {
+		if opened, err = open(uri); err == nil {
+			break
+		}
+		err = fmt.Errorf("%s: %w", Redact(uri), err)
+	}
+	return opened, err
+}
+
+func (t *shovelTask) openTarget(ctx context.Context) (target Target, err error) {
+	e := &t.spec.Target
+	if e.Remote() {
+		target, err = dial(e, func(uri string) (Target, error) { return t.s.cfg.Protocols.OpenTarget(ctx, t.spec, uri) })
+	} else {
+		target, err = t.s.openLocalTarget(ctx, t.spec)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("target: %w", err)
+	}
+	t.targetBroker = t.s.brokerOf(e, target)
+	return target, nil
+}
+
+func (t *shovelTask) openSource(ctx context.Context) (source Source, err error) {
+	e := &t.spec.Source
+	if e.Remote() {
+		source, err = dial(e, func(uri string) (Source, error) {
+			return t.s.cfg.Protocols.OpenSource(ctx, t.spec, uri, Resume{Position: t.progress.Next, Alone: t.progress.Alone})
+		})
+	} else {
+		source, err = t.openLocalSource(ctx)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("source: %w", err)
+	}
+	if q, ok := source.(Queue); ok && q.Alone() != t.progress.Alone {
+		t.update(func() { t.progress.Alone = q.Alone() })
+		if err := t.save(ctx); err != nil {
+			source.Close()
+			return nil, err
+		}
+	}
+	t.sourceBroker = t.s.brokerOf(e, source)
+	t.position, _ = source.(Log)
+	if t.spec.Until == Never || t.spec.IsMove() {
+		return source, nil
+	}
+	if t.progress.Remaining == nil {
+		n, err := t.bound(ctx, source)
+		if err != nil {
+			source.Close()
+			return nil, fmt.Errorf("source: %w", err)
+		}
+		t.update(func() { t.progress.Remaining = &n })
+	}
+	return &boundedSource{Source: source, remaining: *t.progress.Remaining, whenEmpty: t.spec.Until != Counted}, nil
+}
+
+// bound returns the most messages that a shovel moves before it finishes.
+func (t *shovelTask) bound(ctx context.Context, source Source) (int64, error) {
+	switch {
+	case t.spec.Until == Counted:
+		return t.spec.Count, nil
+	case t.spec.Until == QueueLength && t.position == nil: // the length of a log is only an estimate
+		return source.Lag(ctx)
+	}
+	return math.MaxInt64, nil
+}
+
+func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
+	if err := t.s.declareSource(ctx, t.spec); err != nil {
+		return nil, err
+	}
+	if err := t.s.authorizeSource(t.spec); err != nil {
+		return nil, err
+	}
+	state := t.s.cfg.View.State()
+	topic, g := findSource(state, t.spec)
+	if g == nil || topic.Location != t.leader.Location() {
+		return nil, errors.New("the queue has changed, and the shovel follows it to its leader")
+	}
+	if !t.spec.IsMove() {
+		return joinGroup(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
+	}
+	id, err := t.leader.ShareGroup(g.Topic, g.Address.Group)
+	if err != nil {
+		return nil, err
+	}
+	scan := &scanSource{groups: t.s.cfg.Groups, locks: &t.s.moves, leader: t.leader, id: id, topic: topic, revision: state.Revision()}
+	scan.match = func(*kernel.View) bool { return true }
+	if t.spec.Filter != nil {
+		f, err := predicate.Compile(*t.spec.Filter)
+		if err != nil {
+			return nil, err
+		}
+		scan.match = f.Match
+	}
+	if err := scan.start(t.progress.Next, t.progress.End); err != nil {
+		return nil, err
+	}
+	t.update(func() { t.progress.End = scan.end })
+	return scan, nil
+}
+
+// prepare chooses the destination of a message, and adds the shovel's headers.
+func (t *shovelTask) prepare(m *Message) {
+	spec, from := t.spec, m.address()
+	m.Invalid = t.setDestination(m, from)
+	if m.Invalid == nil && (spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil) {
+		m.Invalid = t.s.cfg.Protocols.Annotate(spec, t.s.cfg.ClusterID(), m)
+	}
+	if m.Invalid != nil || !spec.PreventLoops || spec.IsMove() {
+		return
+	}
+	key := from.key
+	if spec.Source.Protocol == MQTT {
+		key = from.name
+	}
+	source, target := place(t.sourceBroker, &spec.Source, from.exchange, key), place(t.targetBroker, &spec.Target, m.Exchange, m.Key)
+	// A queue has the only copy of its messages, so they may return and are never omitted.
+	var loop bool
+	loop, m.Invalid = t.s.extendPath(m, source, target, spec.Consumes())
+	if loop && spec.Consumes() {
+		m.Invalid = errLoop
+	} else if loop {
+		m.Omit, m.looped = true, true
+	}
+}
+
+func (t *shovelTask) setDestination(m *Message, from address) error {
+	switch e := &t.spec.Target; {
+	case t.spec.Redrive:
+		death, ok := t.s.lastDeath(m.View)
+		if !ok {
+			return errors.New("the message is not a dead letter")
+		}
+		if _, g := findSource(t.s.cfg.View.State(), t.spec); g != nil && e.Tenant == g.Address.Tenant && death.Queue == metacache.QueueName(g.Address) {
+			return errors.New("the message came from this queue")
+		}
+		m.Key = death.Queue
+		return kernel.CheckName("queue", death.Queue)
+	case e.Protocol == MQTT:
+		m.Key = e.Prefix + cmp.Or(e.Topic, strings.TrimPrefix(from.name, t.spec.Source.Prefix))
+		if m.Key == "" || len(m.Key) > math.MaxUint16 || strings.ContainsAny(m.Key, "+#\x00") || !utf8.ValidString(m.Key) {
+			return fmt.Errorf("%.100q is not a valid MQTT topic name", m.Key)
+		}
+	case e.Protocol == Kafka || e.Queue != "":
+		m.Key = cmp.Or(e.Queue, e.Topic)
+	default:
+		m.Exchange, m.Key = orElse(e.Exchange, from.exchange), orElse(e.Key, from.key)
+		if len(m.Key) > kernel.MaxName {
+			return fmt.Errorf("the routing key is longer than %d bytes", kernel.MaxName)
+		}
+	}
+	return nil
+}
+
+// lastDeath returns the newest entry of a message's x-death. A client may have written it, so it
+// grants nothing.
+func (s *Service) lastDeath(v *kernel.View) (kernel.Death, bool) {
+	value, ok := v.Header(kernel.HeaderDeath)
+	if !ok {
+		value, _ = v.Header(kernel.HeaderUser + kernel.HeaderDeath)
+	}
+	deaths := kernel.ReadDeaths(value)
+	if table, ok := reserved(v, kernel.HeaderTable); ok && len(deaths) == 0 {
+		deaths = s.cfg.Protocols.Deaths(table)
+	}
+	if len(deaths) == 0 {
+		return kernel.Death{}, false
+	}
+	return deaths[0], true
+}
+
+func (t *shovelTask) settled(ctx context.Context, _ Source, batch []*Message) error {
+	var moved, refused, looped uint64
+	var refusal []byte
+	for _, m := range batch {
+		switch {
+		case m.Err != nil:
+			refused++
+			refusal = fmt.Appendf(refusal[:0], "partition %d, offset %d: %v", m.Partition, m.Offset, m.Err)
+		case m.looped:
+			looped++
+		case !m.Omit:
+			moved++
+		}
+	}
+	t.s.moved.Add(moved)
+	t.s.refused.Add(refused)
+	t.s.looped.Add(looped)
+	p := t.progress
+	t.update(func() {
+		p.Moved += moved
+		p.Refused += refused
+		p.Looped += looped
+		if refusal != nil {
+			p.LastRefusal = refusal
+		}
+		if p.Remaining != nil {
+			*p.Remaining -= int64(len(batch))
+		}
+		if t.position != nil {
+			p.Next = t.position.Position()
+		}
+	})
+	if t.position == nil && p.Remaining == nil && time.Since(t.saved) < saveInterval {
+		return nil
+	}
+	return t.save(ctx)
+}
+
+// progressPrefix begins the KV keys of shovels. The ID follows.
+const progressPrefix = "shovel/"
+
+// hasKV reports whether a data group has KV state. An in-memory group has none, and its queues
+// do not outlive it.
+func hasKV(l *leader.Leader) bool { return l.Location().Process == 0 }
+
+func (t *shovelTask) save(ctx context.Context) error {
+	if !hasKV(t.leader) {
+		return nil
+	}
+	t.saved = time.Now()
+	value, err := proto.MarshalOptions{}.MarshalAppend([]byte{}, t.progress)
+	if err != nil {
+		return err
+	}
+	return t.leader.Put(ctx, []kernel.KV{{Key: []byte(progressPrefix + t.spec.ID), Value: value}})
+}
+
+func loadProgress(l *leader.Leader, id string) (*shovelpb.Progress, error) {
+	progress := new(shovelpb.Progress)
+	if !hasKV(l) {
+		return progress, nil
+	}
+	value, err := l.Store().Get([]byte(progressPrefix + id))
+	if err != nil {
+		return nil, err
+	}
+	return progress, proto.Unmarshal(value, progress)
+}

@@ -1,0 +1,296 @@
+package shovel
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+)
+
+// Protocol is how an endpoint names its messages, and how a remote one is reached.
+type Protocol string
+
+// The protocols.
+const (
+	AMQP  Protocol = "amqp091"
+	MQTT  Protocol = "mqtt"
+	Kafka Protocol = "kafka"
+)
+
+// Endpoint is the source or the target of a shovel.
+type Endpoint struct {
+	Protocol Protocol `json:"protocol"`
+	// URIs are the addresses of a remote broker, which are tried in order. They may contain
+	// passwords; see Redact. Without any, the endpoint is in Tenant of this cluster.
+	URIs   []string `json:"uris,omitempty"`
+	Tenant string   `json:"tenant,omitempty"`
+
+	// An AMQP source has a Queue, or an Exchange and a binding Key. An AMQP target has a Queue,
+	// or an Exchange and a routing Key, each of which defaults to that of the message.
+	Queue    string  `json:"queue,omitempty"`
+	Exchange *string `json:"exchange,omitempty"`
+	Key      *string `json:"key,omitempty"`
+	// Topic is a Kafka topic, the filter of an MQTT source, or a fixed name for an MQTT target.
+	Topic string `json:"topic,omitempty"`
+	// Prefix is removed from the MQTT topic names of a source, and added to those of a target.
+	Prefix string `json:"prefix,omitempty"`
+
+	// A missing queue or topic is created, with QueueArguments, unless it is Predeclared.
+	Predeclared    bool            `json:"predeclared,omitempty"`
+	QueueArguments json.RawMessage `json:"queue_arguments,omitempty"`
+	// ConsumerArguments are those of a remote AMQP source. Stream says that they have x-stream-offset.
+	ConsumerArguments json.RawMessage `json:"consumer_arguments,omitempty"`
+	Stream            bool            `json:"stream,omitempty"`
+}
+
+// Remote reports whether the endpoint is at another broker.
+func (e *Endpoint) Remote() bool { return len(e.URIs) > 0 }
+
+// Until is when a shovel finishes.
+type Until string
+
+// The ends of a shovel.
+const (
+	Never       Until = ""
+	QueueLength Until = "queue-length" // after the messages that the source had at the start
+	Empty       Until = "empty"        // when the source has no messages
+	Counted     Until = "count"        // after Spec.Count messages
+)
+
+// Spec defines a shovel. It is stored as JSON. A Spec from the Service must not be modified.
+type Spec struct {
+	Tenant string `json:"tenant"`
+	Name   string `json:"name"`
+	// User is the user whose current permissions apply to the endpoints in this cluster. It is
+	// empty for the operator.
+	User string `json:"user"`
+	// Subject is the auth.Subject of User for a move of an external identity, and otherwise empty.
+	Subject string   `json:"subject,omitempty"`
+	Source  Endpoint `json:"source"`
+	Target  Endpoint `json:"target"`
+
+	Until Until `json:"until,omitempty"`
+	Count int64 `json:"count,omitempty"`
+	// DeleteWhenDone deletes a finished shovel, unless it has left messages behind.
+	DeleteWhenDone bool `json:"delete_when_done,omitempty"`
+	// Filter selects the messages of a move; see IsMove.
+	Filter *predicate.Spec `json:"filter,omitempty"`
+	// Redrive makes a move return each dead letter to the queue that it came from, in the tenant
+	// of Target.
+	Redrive bool `json:"redrive,omitempty"`
+
+	// KeepAddress keeps the exchange and routing key of messages for a queue in this cluster.
+	KeepAddress bool `json:"keep_address,omitempty"`
+	// WaitForRoom waits instead of making such a queue drop its oldest messages.
+	WaitForRoom bool `json:"wait_for_room,omitempty"`
+	// PreventLoops records the path of each message in HeaderPath.
+	PreventLoops bool `json:"prevent_loops,omitempty"`
+	// These are RabbitMQ's dest-add-forward-headers, dest-add-timestamp-header and
+	// dest-publish-properties; see Protocols.Annotate.
+	ForwardHeaders  bool            `json:"forward_headers,omitempty"`
+	TimestampHeader bool            `json:"timestamp_header,omitempty"`
+	Properties      json.RawMessage `json:"properties,omitempty"`
+
+	// Prefetch is how many messages the source delivers ahead; 0 means 1000.
+	Prefetch int `json:"prefetch,omitempty"`
+	// MaxBackoff is the longest pause between two attempts; 0 means a second.
+	MaxBackoff time.Duration `json:"max_backoff,omitempty"`
+	Stopped    bool          `json:"stopped,omitempty"`
+	// Parameters is the definition as the user gave it, without secrets. It is nil for a move that
+	// was requested as such.
+	Parameters json.RawMessage `json:"parameters,omitempty"`
+
+	// The Service sets the rest. ID names the shovel's progress, and changes with its source.
+	ID      string    `json:"id"`
+	Created time.Time `json:"created"`
+	Result  *Status   `json:"result,omitempty"` // set once the shovel has finished
+}
+
+const (
+	kindShovel      = "shovel"
+	maxName         = 200 // leaves room for the prefix of the queue that a shovel may own
+	maxSpecBytes    = 64 << 10
+	defaultPrefetch = 1000
+)
+
+// Remote reports whether the shovel connects to another broker.
+func (s *Spec) Remote() bool { return s.Source.Remote() || s.Target.Remote() }
+
+// IsMove reports whether the shovel takes the messages that wait in a queue of this cluster, and
+// then finishes. A move passes over the messages that its target refuses.
+func (s *Spec) IsMove() bool { return !s.Source.Remote() && s.Until == QueueLength }
+
+// Consumes reports whether settling removes a message from a queue. All other sources are copied.
+func (s *Spec) Consumes() bool { return s.Source.Queue != "" && !s.Source.Stream }
+
+// PrefetchCount returns Prefetch, or its default, within MaxBatch.
+func (s *Spec) PrefetchCount() int { return min(cmp.Or(s.Prefetch, defaultPrefetch), MaxBatch) }
+
+// Check validates a shovel without looking at other objects. Errors: CodeInvalidName, CodeInvalid.
+// They quote no URI.
+func (s *Spec) Check() error {
+	if err := kernel.CheckName(kindShovel, s.Name); err != nil {
+		return err
+	}
+	if s.Name == "" || len(s.Name) > maxName {
+		return kernel.Errorf(kernel.CodeInvalidName, kindShovel, s.Name, "the name of a shovel must have 1 to %d bytes", maxName)
+	}
+	if err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkOptions()); err != nil {
+		return kernel.Errorf(kernel.CodeInvalid, kindShovel, s.Name, "%v", err)
+	}
+	return nil
+}
+
+func (s *Spec) checkSource() error {
+	e := &s.Source
+	switch {
+	case e.Protocol == AMQP && (e.Queue == "") == (e.Exchange == nil):
+		return errors.New("the source needs either a queue or an exchange")
+	case e.Protocol != AMQP && e.Topic == "":
+		return errors.New("the source needs a topic")
+	case e.Protocol == MQTT && s.Until != Never && s.Until != Counted && e.Remote():
+		return errors.New("the length of a remote MQTT subscription is unknown")
+	}
+	return e.check("source")
+}
+
+func (s *Spec) checkTarget() error {
+	from, e := &s.Source, &s.Target
+	local := !e.Remote() && !from.Remote() && e.Tenant == from.Tenant
+	switch name := cmp.Or(e.Queue, e.Topic); {
+	case e.Queue != "" && (e.Exchange != nil || e.Key != nil):
+		return errors.New("the target may have a queue or an exchange, but not both")
+	case e.Protocol == Kafka && e.Topic == "":
+		return errors.New("the target needs a topic")
+	case e.Protocol == MQTT && kernel.HasWildcard(e.Prefix+e.Topic):
+		return errors.New("the topic of the target must not have wildcards")
+	case local && name != "" && name == cmp.Or(from.Queue, from.Topic) && (e.Protocol == MQTT) == (from.Protocol == MQTT):
+		return errors.New("the source and the target are the same")
+	}
+	return e.check("target")
+}
+
+func (s *Spec) checkOptions() error {
+	switch {
+	case (s.Filter != nil || s.Redrive) && !s.IsMove():
+		return errors.New("only a move from a queue of this cluster can have a filter or return dead letters")
+	case s.Redrive && s.Target.Remote():
+		return errors.New("dead letters return only to queues of this cluster")
+	case s.Prefetch < 0 || s.MaxBackoff < 0 || s.Count < 0:
+		return errors.New("counts and delays must not be negative")
+	case s.Filter != nil:
+		_, err := predicate.Compile(*s.Filter)
+		return err
+	}
+	return nil
+}
+
+var schemes = map[Protocol][]string{AMQP: {"amqp", "amqps"}, MQTT: {"mqtt", "mqtts"}, Kafka: {"kafka", "kafkas"}}
+
+func (e *Endpoint) check(side string) error {
+	isAMQP := e.Queue != "" || e.Exchange != nil || e.Key != nil
+	switch {
+	case schemes[e.Protocol] == nil:
+		return fmt.Errorf("the protocol of the %s must be amqp091, mqtt or kafka", side)
+	case isAMQP && e.Protocol != AMQP, e.Topic != "" && e.Protocol == AMQP, e.Prefix != "" && e.Protocol != MQTT:
+		return fmt.Errorf("the %s has a setting of another protocol than %s", side, e.Protocol)
+	}
+	for _, name := range []*string{&e.Queue, e.Exchange, e.Key} {
+		if name != nil && len(*name) > kernel.MaxName {
+			return fmt.Errorf("a name of the %s is longer than %d bytes", side, kernel.MaxName)
+		}
+	}
+	for _, uri := range e.URIs {
+		u, err := ParseURI(uri)
+		if err != nil {
+			return fmt.Errorf("%s: %w", side, err)
+		}
+		if u.Hostname() == "" || !slices.Contains(schemes[e.Protocol], u.Scheme) {
+			return fmt.Errorf("a URI of the %s needs a host and the scheme %s", side, strings.Join(schemes[e.Protocol], " or "))
+		}
+	}
+	return nil
+}
+
+// ParseURI parses the URI of an endpoint. Its error does not quote the URI.
+func ParseURI(uri string) (*url.URL, error) {
+	u, err := url.Parse(uri)
+	// A later @ means that an unescaped password has ended the authority.
+	if err != nil || u.Opaque != "" || u.Scheme == "" || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+		return nil, errors.New("invalid URI; special characters in a user name, password or path must be percent-encoded")
+	}
+	return u, nil
+}
+
+// Redacted takes the place of a password in a URI.
+const Redacted = "REDACTED"
+
+// Redact returns a URI without its password, and without that of its TLS key.
+func Redact(uri string) string {
+	u, err := ParseURI(uri)
+	if err != nil {
+		return Redacted
+	}
+	_, hasPassword := u.User.Password()
+	query := u.Query()
+	if !hasPassword && !query.Has("password") {
+		return uri
+	}
+	if hasPassword {
+		u.User = url.UserPassword(u.User.Username(), Redacted)
+	}
+	if query.Has("password") {
+		query.Set("password", Redacted)
+		u.RawQuery = query.Encode()
+	}
+	return u.String()
+}
+
+func isRedacted(uri string) bool { return strings.Contains(uri, ":"+Redacted+"@") }
+
+// LacksPassword reports whether a URI has Redacted as its password. Such a shovel cannot start.
+func (s *Spec) LacksPassword() bool {
+	return slices.ContainsFunc(slices.Concat(s.Source.URIs, s.Target.URIs), isRedacted)
+}
+
+// restorePasswords replaces each redacted URI by the one of old that it stands for.
+func (e *Endpoint) restorePasswords(old *Endpoint) {
+	e.URIs = slices.Clone(e.URIs)
+	for i, uri := range e.URIs {
+		if at := slices.IndexFunc(old.URIs, func(known string) bool { return Redact(known) == uri }); at >= 0 {
+			e.URIs[i] = old.URIs[at]
+		}
+	}
+}
+
+// broker names a remote broker, and an AMQP virtual host, without credentials.
+func (e *Endpoint) broker() string {
+	u, err := ParseURI(e.URIs[0])
+	if err != nil {
+		return ""
+	}
+	return u.Host + "/" + cmp.Or(strings.TrimPrefix(u.Path, "/"), kernel.DefaultTenant)
+}
+
+// identity is equal for two sources if the position in one is valid in the other.
+func (e *Endpoint) identity() string {
+	at := e.Tenant
+	if e.Remote() {
+		at = e.broker()
+	}
+	return fmt.Sprintf("%q %t %q", []string{string(e.Protocol), at, e.Queue, e.Topic, orElse(e.Exchange, ""), orElse(e.Key, "")}, e.Remote(), e.ConsumerArguments)
+}
+
+func orElse(s *string, otherwise string) string {
+	if s == nil {
+		return otherwise
+	}
+	return *s
+}

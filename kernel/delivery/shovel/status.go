@@ -1,0 +1,211 @@
+package shovel
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+)
+
+// State is what a shovel is doing.
+type State string
+
+// The states of a shovel.
+const (
+	Starting State = "starting"
+	Running  State = "running"
+	Blocked  State = "blocked" // it repeats an attempt that fails
+	Stopped  State = "stopped"
+	Finished State = "finished"
+	Down     State = "down" // its data group has no leader that answers
+)
+
+// Status is the progress of a shovel. After a crash, the counts may miss their last second.
+type Status struct {
+	State   State  `json:"state"`
+	Reason  string `json:"reason,omitempty"` // why it is blocked or cannot start
+	Moved   uint64 `json:"moved"`
+	Refused uint64 `json:"refused"` // messages that a move has left at the source
+	Looped  uint64 `json:"looped"`  // copies that were not made because they came from the target
+	Lag     int64  `json:"lag"`     // messages that wait at the source, or -1 if that is unknown
+	// LastError is the latest failure in this term, or why the latest message was refused.
+	LastError string `json:"last_error,omitempty"`
+}
+
+const (
+	// describeTimeout limits the wait for a leader, and lagTimeout its wait for remote sources.
+	describeTimeout = 4 * time.Second
+	lagTimeout      = 2 * time.Second
+	// lagConcurrency is how many sources a leader asks at once.
+	lagConcurrency = 64
+)
+
+func counts(p *shovelpb.Progress) *shovelpb.Status {
+	return &shovelpb.Status{
+		State: string(Starting), Lag: -1, Moved: p.GetMoved(), Refused: p.GetRefused(), Looped: p.GetLooped(), LastError: p.GetLastRefusal(),
+	}
+}
+
+func statusOf(m *shovelpb.Status) Status {
+	return Status{
+		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
+	}
+}
+
+// Location returns the data group whose leader runs a shovel.
+func (s *Service) Location(spec *Spec) kernel.Location { return locate(s.cfg.View.State(), spec) }
+
+func (s *Service) at(loc kernel.Location) shovelpb.ShovelsClient {
+	return shovelpb.NewShovelsClient(s.cfg.Router.At(loc))
+}
+
+// Describe returns the status of each shovel. It asks their leaders in parallel, for a few seconds.
+func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
+	list := make([]Status, len(specs))
+	indexes := map[kernel.Location][]int{}
+	for i, spec := range specs {
+		if spec.Result != nil {
+			list[i] = *spec.Result
+			continue
+		}
+		list[i] = Status{State: Down, Lag: -1}
+		loc := s.Location(spec)
+		indexes[loc] = append(indexes[loc], i)
+	}
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	var calls sync.WaitGroup
+	for loc, indexes := range indexes {
+		calls.Go(func() {
+			req := &shovelpb.DescribeRequest{}
+			for _, i := range indexes {
+				req.Ids = append(req.Ids, specs[i].ID)
+			}
+			resp, _ := s.at(loc).Describe(ctx, req) // without an answer they stay down
+			for k, status := range resp.GetShovels() {
+				list[indexes[k]] = statusOf(status)
+			}
+		})
+	}
+	calls.Wait()
+	for i, spec := range specs {
+		if spec.Stopped && spec.Result == nil {
+			list[i].State, list[i].Reason = Stopped, ""
+		}
+		if spec.LacksPassword() {
+			list[i].Reason = "the shovel " + reasonNoPassword
+		}
+	}
+	return list
+}
+
+// status returns the status of a running shovel.
+func (t *shovelTask) status(ctx context.Context) *shovelpb.Status {
+	source, blocked, last := t.state()
+	lag := int64(-1)
+	if source != nil {
+		if n, err := source.Lag(ctx); err == nil {
+			lag = n
+		}
+	}
+	t.progressMu.Lock()
+	status := counts(t.progress)
+	t.progressMu.Unlock()
+	status.Lag = lag
+	if last != nil {
+		status.LastError = []byte(last.Error())
+	}
+	if blocked != nil {
+		status.State, status.Reason = string(Blocked), []byte(blocked.Error())
+	} else if source != nil {
+		status.State = string(Running)
+	}
+	return status
+}
+
+// server implements shovelpb.ShovelsServer for one term.
+type server struct {
+	s *Service
+	l *leader.Leader
+}
+
+// Describe implements shovelpb.ShovelsServer.
+func (v *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*shovelpb.DescribeResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
+	defer cancel()
+	resp := &shovelpb.DescribeResponse{Shovels: make([]*shovelpb.Status, len(req.Ids))}
+	var calls errgroup.Group
+	calls.SetLimit(lagConcurrency)
+	for i, id := range req.Ids {
+		calls.Go(func() error {
+			if w := v.s.worker(workerKey{shovel: id}); w != nil {
+				resp.Shovels[i] = w.shovel.status(ctx)
+				return nil
+			}
+			progress, err := loadProgress(v.l, id)
+			resp.Shovels[i] = counts(progress)
+			return err
+		})
+	}
+	return resp, calls.Wait()
+}
+
+// Room implements shovelpb.ShovelsServer.
+func (v *server) Room(_ context.Context, req *shovelpb.RoomRequest) (*shovelpb.RoomResponse, error) {
+	var topic kernel.TopicID
+	copy(topic[:], req.Topic)
+	id, err := v.l.ShareGroup(topic, string(req.Group))
+	if err != nil {
+		return nil, err
+	}
+	resp := &shovelpb.RoomResponse{}
+	resp.Messages, resp.Bytes, err = v.l.Store().Room(id)
+	return resp, err
+}
+
+var (
+	descMessages = prometheus.NewDesc("trivium_shovel_messages_total", "Messages that this node's shovels have handled.", []string{"outcome"}, nil)
+	descShovels  = prometheus.NewDesc("trivium_shovels", "Shovels that this node runs.", []string{"state"}, nil)
+)
+
+// collector is the prometheus.Collector of a Service.
+type collector struct{ s *Service }
+
+// Metrics returns the collector of this node's shovels.
+func (s *Service) Metrics() prometheus.Collector { return collector{s} }
+
+// Describe implements prometheus.Collector.
+func (collector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descMessages
+	ch <- descShovels
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(ch chan<- prometheus.Metric) {
+	s := c.s
+	for outcome, n := range map[string]uint64{"moved": s.moved.Load(), "refused": s.refused.Load(), "looped": s.looped.Load()} {
+		ch <- prometheus.MustNewConstMetric(descMessages, prometheus.CounterValue, float64(n), outcome)
+	}
+	states := map[State]int{Running: 0, Blocked: 0}
+	s.mu.Lock()
+	for _, w := range s.workers {
+		if w.shovel == nil {
+			continue
+		}
+		if _, blocked, _ := w.shovel.state(); blocked != nil {
+			states[Blocked]++
+		} else {
+			states[Running]++
+		}
+	}
+	s.mu.Unlock()
+	for state, n := range states {
+		ch <- prometheus.MustNewConstMetric(descShovels, prometheus.GaugeValue, float64(n), string(state))
+	}
+}

@@ -1,0 +1,204 @@
+package transient
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient/transientpb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// stallBudget is the total time a publisher waits for subscribers with full buffers, and
+// stallRefill the time in which that budget refills. Waits up to freeWait do not count: they
+// indicate a fast publisher, not a slow subscriber.
+const (
+	stallBudget = 2 * time.Second
+	stallRefill = 30 * time.Second
+	freeWait    = 100 * time.Millisecond
+)
+
+// A Receipt delays the confirmation of a publish until other nodes have delivered it, so that
+// the failure of this node cannot lose a confirmed message. Hold is called within Feed, and
+// Release once for each Hold, from any goroutine. Neither may block.
+type Receipt interface {
+	Hold()
+	Release()
+}
+
+// HasReliableLink reports whether Feed may hold a Receipt for these subscriptions.
+func HasReliableLink(list []*routing.Subscription) bool {
+	return slices.ContainsFunc(list, func(l *routing.Subscription) bool { return l.Link != nil && l.QoS > 0 })
+}
+
+// Feeder delivers the messages of one publisher. It is not safe for concurrent use.
+type Feeder struct {
+	stop   <-chan struct{}
+	stalls stallTracker
+	copies []remoteCopy // reused
+	sent   []lastBatch  // at most one per link
+}
+
+// lastBatch is the number of the batch that has a Feeder's latest message on a link.
+type lastBatch struct {
+	link   *link
+	number uint64
+}
+
+// remoteCopy is a message for one other node.
+type remoteCopy struct {
+	link     *link
+	message  *transientpb.Message
+	reliable bool
+}
+
+// NewFeeder returns a Feeder that does not wait once stop is closed.
+func NewFeeder(stop <-chan struct{}) Feeder { return Feeder{stop: stop} }
+
+// Feed delivers a message to matching subscriptions, on the caller's goroutine, and keeps no
+// reference to it. At a full buffer an at-most-once delivery is discarded. For any other, Feed
+// waits briefly, and a subscriber that is still full is disconnected. receipt may be nil.
+func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.TransientMessage, receipt Receipt) {
+	for _, l := range list {
+		if l.Link == nil {
+			f.deliver(l, m)
+			continue
+		}
+		to := l.Link.(*link)
+		i := slices.IndexFunc(f.copies, func(c remoteCopy) bool { return c.link == to })
+		if i < 0 {
+			i, f.copies = len(f.copies), append(f.copies, remoteCopy{link: to, message: &transientpb.Message{}})
+		}
+		c := &f.copies[i]
+		c.message.Filters, c.reliable = append(c.message.Filters, l.Handle), c.reliable || mustDeliver(l, m)
+	}
+	if len(f.copies) == 0 {
+		return
+	}
+	record, _ := proto.Marshal(kernelpb.NewRecord(m.Record)) // it has no string that could be invalid
+	name := []byte(m.Name)
+	for _, c := range f.copies {
+		c.message.Name, c.message.Record = name, record
+		if number := c.link.send(c.message, note{tenant, c.reliable}, receipt, f.stop); number != 0 {
+			f.remember(lastBatch{c.link, number})
+		}
+	}
+	clear(f.copies)
+	f.copies = f.copies[:0]
+}
+
+func (f *Feeder) remember(b lastBatch) {
+	for i := range f.sent {
+		if f.sent[i].link == b.link {
+			f.sent[i] = b
+			return
+		}
+	}
+	f.forgetFinished() // links are replaced when nodes restart, so old ones must not accumulate
+	f.sent = append(f.sent, b)
+}
+
+func (f *Feeder) forgetFinished() {
+	f.sent = slices.DeleteFunc(f.sent, func(b lastBatch) bool { return b.link.hasFinished(b.number) })
+}
+
+// Drained reports whether Drain would return at once.
+func (f *Feeder) Drained() bool {
+	f.forgetFinished()
+	return len(f.sent) == 0
+}
+
+// Drain waits until all messages for other nodes have been delivered or discarded, or ctx ends.
+func (f *Feeder) Drain(ctx context.Context) error {
+	for _, b := range f.sent {
+		if err := b.link.awaitBatch(ctx, b.number); err != nil {
+			return err
+		}
+	}
+	f.sent = nil
+	return nil
+}
+
+// deliver hands a message to a subscriber of this node.
+func (f *Feeder) deliver(l *routing.Subscription, m *kernel.TransientMessage) {
+	if l.Feed.Offer(m, l.Handle) {
+		return
+	}
+	reliable := mustDeliver(l, m)
+	if !reliable || l.Feed.Overflowed() || !f.awaitSpace(l, m) {
+		l.Feed.Drop(m, reliable)
+	}
+}
+
+// mustDeliver reports whether both subscriber and publisher asked for reliable delivery.
+func mustDeliver(l *routing.Subscription, m *kernel.TransientMessage) bool {
+	return l.QoS > 0 && !AtMostOnce(m.Record)
+}
+
+// awaitSpace waits for buffer space and delivers the message. It reports false if the wait
+// budget or the attempts run out.
+func (f *Feeder) awaitSpace(l *routing.Subscription, m *kernel.TransientMessage) bool {
+	begin := time.Now()
+	left := f.stalls.left(begin)
+	if left < freeWait {
+		return false
+	}
+	limit := time.NewTimer(left)
+	defer limit.Stop()
+	for range maxOfferAttempts {
+		select {
+		case <-l.Feed.To.Writable():
+			if !l.Feed.Offer(m, l.Handle) {
+				continue
+			}
+			if now := time.Now(); now.Sub(begin) > freeWait {
+				f.stalls.spend(now.Sub(begin), now)
+			}
+			return true
+		case now := <-limit.C:
+			f.stalls.spend(left, now)
+			return false
+		case <-f.stop:
+			return false
+		}
+	}
+	return false
+}
+
+// maxOfferAttempts bounds retries when a subscriber signals space but still refuses the
+// message.
+const maxOfferAttempts = 100
+
+// stallTracker holds a publisher's remaining stallBudget, which refills over
+// stallRefill. The zero value is a full budget.
+type stallTracker struct {
+	spent time.Duration
+	at    time.Time // when spent was last updated
+}
+
+// left returns the remaining budget.
+func (p *stallTracker) left(now time.Time) time.Duration {
+	p.spent = max(0, p.spent-now.Sub(p.at)/(stallRefill/stallBudget))
+	p.at = now
+	return stallBudget - p.spent
+}
+
+// spend deducts a wait that ended now. The budget does not refill during a wait.
+func (p *stallTracker) spend(d time.Duration, now time.Time) {
+	p.spent, p.at = p.spent+d, now
+}
+
+// AtMostOnce reports whether a message was published with the lowest delivery
+// guarantee.
+func AtMostOnce(r *kernel.Record) bool {
+	for i := range r.Headers {
+		if r.Headers[i].Key == kernel.HeaderQoS {
+			return string(r.Headers[i].Value) == "0"
+		}
+	}
+	return false
+}

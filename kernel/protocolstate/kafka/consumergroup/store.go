@@ -1,0 +1,190 @@
+package consumergroup
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+)
+
+const (
+	kindGroup = "group" // kernel.Error.Object
+
+	offsetPrefix   = "o/"
+	metadataPrefix = "m/"
+
+	// MaxOffsetMetadata limits Offset.Metadata in bytes (Kafka's offset.metadata.max.bytes).
+	MaxOffsetMetadata = 4096
+	// commitTimeout limits a write, during which a member sends no heartbeats (Kafka's
+	// offsets.commit.timeout.ms).
+	commitTimeout = 5 * time.Second
+)
+
+// Offset is a consumer group's committed offset in one partition.
+type Offset struct {
+	Topic       kernel.TopicID
+	Partition   int32
+	Offset      int64
+	LeaderEpoch int32
+	Metadata    string
+}
+
+func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
+	revision := s.cfg.View.State().Revision()
+	list := make([]*pb.Offset, len(offsets))
+	for i, o := range offsets {
+		list[i] = &pb.Offset{
+			Topic: o.Topic[:], Partition: o.Partition, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch,
+			Metadata: []byte(o.Metadata), Revision: revision,
+		}
+	}
+	return list
+}
+
+func decodeOffset(m *pb.Offset) Offset {
+	return Offset{kernelpb.TopicID(m.Topic), m.Partition, m.Offset, m.LeaderEpoch, string(m.Metadata)}
+}
+
+// groupPrefix returns the start of a group's keys, or of all groups' keys if group is empty. It
+// includes the tenant's creation revision, so that a recreated tenant inherits nothing.
+func groupPrefix(prefix string, t *pb.Tenant, group string) []byte {
+	key := append(append([]byte(prefix), t.GetName()...), 0)
+	key = binary.BigEndian.AppendUint64(key, t.GetCreated())
+	if group == "" {
+		return key
+	}
+	return append(append(key, group...), 0)
+}
+
+func offsetKey(t *pb.Tenant, group string, o *pb.Offset) []byte {
+	return binary.BigEndian.AppendUint32(append(groupPrefix(offsetPrefix, t, group), o.Topic...), uint32(o.Partition))
+}
+
+// state is the state of one data group during one term in which this node leads it.
+type state struct {
+	service  *Service
+	leader   *leader.Leader
+	sweepDue chan struct{} // capacity 1
+}
+
+// put writes entries in the leader's term. It waits for at most commitTimeout.
+func (st *state) put(entries []kernel.KV) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(st.leader.Context(), commitTimeout)
+	defer cancel()
+	return st.leader.Put(ctx, entries)
+}
+
+func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error {
+	entries, err := offsetWrites(t, group, offsets)
+	if err != nil {
+		return err
+	}
+	return st.put(entries)
+}
+
+// OffsetWrites returns, for each offset, the write to the tenant's home group that commits it. A
+// transaction makes these writes when it commits. Errors: CodeInvalidName, CodeTooLarge (metadata).
+func (s *Service) OffsetWrites(tenant, group string, offsets []Offset) ([]kernel.KV, error) {
+	if err := kernel.CheckName(kindGroup, group); err != nil {
+		return nil, err
+	}
+	t, _, err := s.home(tenant)
+	if err != nil {
+		return nil, err
+	}
+	return offsetWrites(t, group, s.encodeOffsets(offsets))
+}
+
+func offsetWrites(t *pb.Tenant, group string, offsets []*pb.Offset) ([]kernel.KV, error) {
+	entries := make([]kernel.KV, len(offsets))
+	for i, o := range offsets {
+		if len(o.Metadata) > MaxOffsetMetadata {
+			return nil, kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "the metadata is longer than %d bytes", MaxOffsetMetadata)
+		}
+		value, err := proto.Marshal(o)
+		if err != nil {
+			return nil, err
+		}
+		entries[i] = kernel.KV{Key: offsetKey(t, group, o), Value: value}
+	}
+	return entries, nil
+}
+
+// scan calls fn for the keys of a group, or of all groups. value is valid during the call.
+func (st *state) scan(prefix string, t *pb.Tenant, group string, fn func(group string, value []byte) error) error {
+	start := len(groupPrefix(prefix, t, ""))
+	err := st.leader.Store().Iterate(groupPrefix(prefix, t, group), func(key, value []byte) error {
+		name, _, _ := bytes.Cut(key[start:], []byte{0})
+		return fn(string(name), value)
+	})
+	if err != nil {
+		return fmt.Errorf("read the consumer groups of %q: %w", t.GetName(), err)
+	}
+	return nil
+}
+
+// offsets is scan for the offsets in topics that were not deleted.
+func (st *state) offsets(t *pb.Tenant, group string, fn func(group string, o *pb.Offset)) error {
+	state := st.service.cfg.View.State()
+	return st.scan(offsetPrefix, t, group, func(group string, value []byte) error {
+		o := &pb.Offset{}
+		err := proto.Unmarshal(value, o)
+		if err == nil && !topicDeleted(state, o) {
+			fn(group, o)
+		}
+		return err
+	})
+}
+
+// List implements pb.ConsumerGroupsServer.
+func (st *state) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse, error) {
+	groups := map[string]*pb.Group{}
+	named := func(name string) *pb.Group {
+		if groups[name] == nil {
+			groups[name] = &pb.Group{Name: []byte(name)}
+		}
+		return groups[name]
+	}
+	err := st.offsets(req.Tenant, string(req.Group), func(name string, o *pb.Offset) {
+		g := named(name)
+		g.Offsets = append(g.Offsets, o)
+	})
+	if err == nil && req.Metadata {
+		err = st.scan(metadataPrefix, req.Tenant, string(req.Group), func(name string, value []byte) error {
+			named(name).Metadata = bytes.Clone(value)
+			return nil
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	resp, size := &pb.ListResponse{}, st.service.size.Load()
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		if size != nil && req.Metadata {
+			groups[name].Members = int32((*size)(string(req.Tenant.GetName()), name))
+		}
+		resp.Groups = append(resp.Groups, groups[name])
+	}
+	return resp, nil
+}
+
+// Reset implements pb.ConsumerGroupsServer.
+func (st *state) Reset(_ context.Context, req *pb.ResetRequest) (*kernelpb.Empty, error) {
+	if err := kernel.CheckName(kindGroup, string(req.Group)); err != nil {
+		return nil, err
+	}
+	return &kernelpb.Empty{}, st.commit(req.Tenant, string(req.Group), req.Offsets)
+}

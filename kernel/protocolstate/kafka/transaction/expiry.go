@@ -1,0 +1,136 @@
+package transaction
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+const (
+	// tickInterval is the precision of timeouts.
+	tickInterval = time.Second
+	// expiryInterval is the longest time between two searches for unused IDs.
+	expiryInterval = time.Minute
+	// crowdedExpiry replaces Limits.Expiry for a user who has nine tenths of Limits.IDs. Some
+	// applications, such as Flink, use a new ID for each transaction.
+	crowdedExpiry = time.Hour
+	// maxWrites limits the concurrent writes of the background work.
+	maxWrites = 256
+)
+
+// run loads the records, and then enforces timeouts and expiry until the term ends.
+func (c *coordinator) run() {
+	ctx := c.leader.Context()
+	for err := c.load(); err != nil; err = c.load() {
+		if !pause(ctx, tickInterval) {
+			return
+		}
+		c.s.abortLog.Error().Err(err).Uint32("data_group", c.leader.Location().Group).
+			Msg("failed to read the transactional IDs; transactional producers wait")
+	}
+	var expired time.Time
+	for pause(ctx, tickInterval) {
+		c.tick(ctx)
+		if time.Since(expired) >= min(expiryInterval, c.s.cfg.Limits.Expiry) {
+			c.expire(ctx)
+			expired = time.Now()
+		}
+	}
+}
+
+// visit calls fn in the turn of each ID that still exists. After a failure the ID is still due, so
+// the next round repeats it.
+func (c *coordinator) visit(ctx context.Context, keys []key, fn func(e *entry, r *pb.Record) error) {
+	var writes errgroup.Group
+	writes.SetLimit(maxWrites)
+	for _, k := range keys {
+		writes.Go(func() error {
+			e, err := c.enter(ctx, k)
+			if err != nil {
+				return err
+			}
+			defer c.ids.release(e)
+			if r, _ := c.ids.read(e); r != nil {
+				return fn(e, r)
+			}
+			return nil
+		})
+	}
+	if err := writes.Wait(); err != nil && ctx.Err() == nil && c.leader.Store().HasLease() {
+		c.s.abortLog.Warn().Err(err).Msg("failed to update a transactional ID; its timeout or expiry is delayed")
+	}
+}
+
+// tick aborts the transactions that may not stay open, and stores completions.
+func (c *coordinator) tick(ctx context.Context) {
+	s := c.step(ctx)
+	state := c.s.cfg.View.State()
+	mustAbort := func(k key, r *pb.Record) bool {
+		return s.overdue(r) || r.GetState() == pb.State_ONGOING && (userDeleted(state, r) || tenantDeleted(state, k.tenant))
+	}
+	var due []key
+	c.ids.eachActive(func(e *entry) {
+		if e.unsaved || mustAbort(e.key, e.record) {
+			due = append(due, e.key)
+		}
+	})
+	c.visit(ctx, due, func(e *entry, r *pb.Record) error {
+		switch {
+		case !unfinished(r):
+			return c.save(e, r, nil, nil)
+		case !mustAbort(e.key, r):
+			return nil
+		case s.outdated(r):
+			return c.revoke(s, e, r, recovered)
+		case s.overdue(r):
+			return c.revoke(s, e, r, timedOut)
+		}
+		return c.revoke(s, e, r, byAdministrator)
+	})
+}
+
+// expire deletes the IDs that are unused, or whose user or tenant was deleted.
+func (c *coordinator) expire(ctx context.Context) {
+	limits := c.s.cfg.Limits
+	now := c.s.cfg.Now()
+	state := c.s.cfg.View.State()
+	found := make(map[key]*pb.Record)
+	var due []key
+	c.ids.each(func(e *entry) {
+		r := e.record
+		expiry := limits.Expiry
+		if 10*c.ids.usage[owner{e.key.tenant, string(r.User)}].ids >= 9*limits.IDs {
+			expiry = min(expiry, crowdedExpiry)
+		}
+		if !unfinished(r) && (now.Sub(time.UnixMilli(r.Updated)) > expiry || userDeleted(state, r) || tenantDeleted(state, e.key.tenant)) {
+			found[e.key] = r
+			due = append(due, e.key)
+		}
+	})
+	c.visit(ctx, due, func(e *entry, r *pb.Record) error {
+		if r != found[e.key] { // used meanwhile
+			return nil
+		}
+		err := c.put([]kernel.KV{{Key: e.key.encode()}})
+		if err == nil {
+			c.ids.replace(e, nil, false)
+		}
+		return err
+	})
+}
+
+// userDeleted reports whether the owner of an ID has been deleted. A user who is newer than state,
+// or who was never in the catalog, has not.
+func userDeleted(state *catalog.State, r *pb.Record) bool {
+	return r.UserCreated != 0 && r.UserCreated <= state.Revision() && state.UserCreated(string(r.User)) != r.UserCreated
+}
+
+// tenantDeleted is userDeleted for a tenant.
+func tenantDeleted(state *catalog.State, t tenantKey) bool {
+	return t.created <= state.Revision() && state.TenantCreated(t.name) != t.created
+}

@@ -1,0 +1,63 @@
+package transaction
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+)
+
+// writeMarkers ends a decided transaction in all its partitions, with one call per data group. It
+// returns false if the term ends first.
+func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
+	ctx := c.leader.Context()
+	state := c.s.cfg.View.State()
+	for slices.ContainsFunc(r.Partitions, func(p *pb.Partition) bool { return p.Revision > state.Revision() }) {
+		if !pause(ctx, 5*time.Millisecond) { // an unknown topic may be a new one
+			return false
+		}
+		state = c.s.cfg.View.State()
+	}
+	requests := make(map[kernel.Location]*datagrouppb.WriteMarkersRequest)
+	for _, stored := range r.Partitions {
+		p := decodePartition(stored)
+		t, ok := state.TopicByID(p.Topic)
+		if !ok || p.Index >= t.Partitions {
+			continue
+		}
+		loc := t.LocationOf(p.Index)
+		if requests[loc] == nil {
+			requests[loc] = &datagrouppb.WriteMarkersRequest{
+				Revision: state.Revision(), ProducerId: r.Marker.Id, ProducerEpoch: r.Marker.Epoch, Number: r.Number,
+				Commit: r.State == pb.State_PREPARE_COMMIT, CoordinatorEpoch: int32(c.leader.Term()), User: subjectOf(r),
+			}
+		}
+		requests[loc].Partitions = append(requests[loc].Partitions, p.Proto())
+	}
+	var calls sync.WaitGroup
+	for loc, req := range requests {
+		calls.Go(func() { c.deliverMarkers(k, loc, req) })
+	}
+	calls.Wait()
+	return ctx.Err() == nil
+}
+
+// deliverMarkers repeats a call until it succeeds or the term ends.
+func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagrouppb.WriteMarkersRequest) {
+	ctx := c.leader.Context()
+	for delay := retryPause; ; delay = min(2*delay, markerWait) {
+		_, err := c.s.cfg.Groups.Ops(loc).WriteMarkers(ctx, req)
+		if err == nil || !pause(ctx, delay) {
+			return
+		}
+		c.s.abortLog.Warn().Err(err).Str("tenant", k.tenant.name).Str("transactional_id", k.id).Uint32("data_group", loc.Group).
+			Msg("failed to end a transaction in a data group; its consumers and its producer wait")
+	}
+}
+
+// subjectOf returns the auth.Subject whose permissions let a transaction's records reach MQTT.
+func subjectOf(r *pb.Record) string { return cmp.Or(string(r.Subject), string(r.User)) }

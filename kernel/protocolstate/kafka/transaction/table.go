@@ -1,0 +1,244 @@
+package transaction
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+)
+
+const (
+	keyPrefix = "x/"
+
+	// maxRecordBytes limits the partitions and offsets of one transaction.
+	maxRecordBytes = 4 << 20
+	// maxUserBytes limits those of all open transactions of a user in a tenant.
+	maxUserBytes = 64 << 20
+)
+
+// tenantKey names one incarnation of a tenant.
+type tenantKey struct {
+	name    string
+	created uint64 // catalog revision
+}
+
+func tenantOf(t *pb.Tenant) tenantKey { return tenantKey{string(t.GetName()), t.GetCreated()} }
+
+// key names a transactional ID.
+type key struct {
+	tenant tenantKey
+	id     string
+}
+
+func keyOf(t *pb.Tenant, id []byte) key { return key{tenantOf(t), string(id)} }
+
+func (k key) encode() []byte {
+	b := append([]byte(keyPrefix+k.tenant.name), 0)
+	return append(binary.BigEndian.AppendUint64(b, k.tenant.created), k.id...)
+}
+
+func decodeKey(b []byte) (k key, ok bool) {
+	name, rest, _ := bytes.Cut(b[len(keyPrefix):], []byte{0})
+	if len(rest) < 8 {
+		return key{}, false
+	}
+	return key{tenantKey{string(name), binary.BigEndian.Uint64(rest)}, string(rest[8:])}, true
+}
+
+// entry is a transactional ID in memory.
+type entry struct {
+	key  key
+	turn chan struct{} // capacity 1; held from reading the record until the next one is stored
+
+	// table.mu guards these.
+	record  *pb.Record    // nil until the ID is stored
+	staged  *pb.Record    // being stored
+	written chan struct{} // while the record is decided; closed when its markers are written
+	unsaved bool          // the stored record does not show that the markers are written
+}
+
+// owner is a user in a tenant.
+type owner struct {
+	tenant tenantKey
+	user   string
+}
+
+// usage is what the limits of an owner count.
+type usage struct{ ids, bytes int }
+
+// table holds the transactional IDs of a data group. It is safe for concurrent use.
+type table struct {
+	mu      sync.Mutex
+	entries map[key]*entry
+	active  map[*entry]struct{} // unfinished, staged or unsaved
+	usage   map[owner]usage     // of the staged record, if an entry has one
+}
+
+func newTable() *table {
+	return &table{entries: make(map[key]*entry), active: make(map[*entry]struct{}), usage: make(map[owner]usage)}
+}
+
+// acquire waits for the turn to change an ID, which need not exist. The caller must call release.
+func (t *table) acquire(ctx context.Context, k key) (*entry, error) {
+	for {
+		t.mu.Lock()
+		e := t.entries[k]
+		if e == nil {
+			e = &entry{key: k, turn: make(chan struct{}, 1)}
+			e.turn <- struct{}{}
+			t.entries[k] = e
+			t.mu.Unlock()
+			return e, nil
+		}
+		t.mu.Unlock()
+		select {
+		case e.turn <- struct{}{}:
+		case <-ctx.Done():
+			return nil, kernel.Errorf(kernel.CodeUnavailable, Kind, k.id, "an earlier request is still running")
+		}
+		if r, _ := t.read(e); r != nil {
+			return e, nil
+		}
+		<-e.turn // the previous holder removed the entry
+	}
+}
+
+func (t *table) release(e *entry) {
+	t.mu.Lock()
+	if e.record == nil {
+		delete(t.entries, e.key)
+	}
+	t.mu.Unlock()
+	<-e.turn
+}
+
+// read returns an entry's record, and if it is decided, a channel that is closed on its completion.
+func (t *table) read(e *entry) (*pb.Record, <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return e.record, e.written
+}
+
+// find returns the record of an ID, or nil.
+func (t *table) find(k key) *pb.Record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e := t.entries[k]; e != nil {
+		return e.record
+	}
+	return nil
+}
+
+// count adds a record, which may be nil, to its owner's usage n times. The caller holds mu.
+func (t *table) count(k key, r *pb.Record, n int) {
+	if r == nil {
+		return
+	}
+	o := owner{k.tenant, string(r.User)}
+	u := t.usage[o]
+	u.ids += n
+	if unfinished(r) {
+		u.bytes += n * proto.Size(r)
+	}
+	if u.ids == 0 {
+		delete(t.usage, o)
+	} else {
+		t.usage[o] = u
+	}
+}
+
+// stage announces the next record of an entry, unless it exceeds a limit. The caller must call
+// settle, also after an error.
+func (t *table) stage(e *entry, next *pb.Record, maxIDs int) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.count(e.key, e.record, -1)
+	t.count(e.key, next, 1)
+	e.staged = next
+	t.active[e] = struct{}{}
+	u := t.usage[owner{e.key.tenant, string(next.User)}]
+	switch {
+	case e.record == nil && u.ids > maxIDs:
+		return kernel.Errorf(kernel.CodeLimit, Kind, e.key.id, "user '%s' has %d transactional IDs (kafka.max_transactional_ids)", next.User, maxIDs)
+	case next.State != pb.State_ONGOING:
+		return nil
+	case proto.Size(next) > maxRecordBytes:
+		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %d MiB", maxRecordBytes>>20)
+	case u.bytes > maxUserBytes:
+		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the user's open transactions exceed %d MiB", maxUserBytes>>20)
+	}
+	return nil
+}
+
+// settle makes the staged record current if it was stored, and drops it otherwise.
+func (t *table) settle(e *entry, stored bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	next := e.staged
+	e.staged = nil
+	t.count(e.key, next, -1)
+	t.count(e.key, e.record, 1)
+	if stored {
+		t.set(e, next, false)
+	} else {
+		t.set(e, e.record, e.unsaved)
+	}
+}
+
+// replace sets the record of an entry that has no staged one. A nil record removes the ID.
+func (t *table) replace(e *entry, r *pb.Record, unsaved bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.set(e, r, unsaved)
+}
+
+// set is replace for a caller that holds mu.
+func (t *table) set(e *entry, r *pb.Record, unsaved bool) {
+	t.count(e.key, e.record, -1)
+	t.count(e.key, r, 1)
+	e.record = r
+	e.unsaved = unsaved
+	switch {
+	case decided(r) && e.written == nil:
+		e.written = make(chan struct{})
+	case !decided(r) && e.written != nil:
+		close(e.written)
+		e.written = nil
+	}
+	if unfinished(r) || unsaved {
+		t.active[e] = struct{}{}
+	} else {
+		delete(t.active, e)
+	}
+}
+
+// eachActive calls fn for the active entries, under mu.
+func (t *table) eachActive(fn func(*entry)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for e := range t.active {
+		fn(e)
+	}
+}
+
+// each calls fn for the stored entries, under mu.
+func (t *table) each(fn func(*entry)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.entries {
+		if e.record != nil {
+			fn(e)
+		}
+	}
+}
+
+func (t *table) len() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.entries)
+}

@@ -1,0 +1,69 @@
+// Package inbox stores and delivers the messages of the private subscriptions of persistent MQTT
+// sessions.
+//
+// The messages for a tenant's sessions in one data group are in one log. The group's leader keeps,
+// for each topic filter, a list of the offsets that match it, and for each session a cursor. Both
+// are key-value state (docs/internals/formats/inbox.md). An offline session takes no memory apart
+// from its filters.
+package inbox
+
+import (
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+)
+
+// Config holds the parts of a node that inboxes use.
+type Config struct {
+	View     *metacache.View
+	Host     *leader.Host
+	Topology *topology.Service
+	Discards *kernel.Discards
+	// BacklogBytes and BacklogAge limit the backlog of one filter. Beyond them the oldest messages
+	// are dropped.
+	BacklogBytes int64
+	BacklogAge   time.Duration
+	// QueueQoS0 keeps QoS 0 messages for sessions that are offline.
+	QueueQoS0 bool
+	Now       func() time.Time
+	Logger    zerolog.Logger
+}
+
+// Name identifies a session.
+type Name struct{ Tenant, ClientID string }
+
+// Subscription is a private subscription of a persistent session.
+type Subscription struct {
+	kernel.Subscription
+	// Linked is set if it also receives what is written to the queue or Kafka topic of its name.
+	Linked bool
+	// Number identifies it in deliveries, as their partition. It is above 0, stays when the
+	// subscription is replaced, and is not reused by the session. Subscribe assigns it.
+	Number int32
+}
+
+// State is what a new attachment finds in an inbox.
+type State struct {
+	Topic         kernel.TopicID // to join; zero if the session has no subscription and no Deliveries
+	Revision      uint64         // a catalog revision at which Topic existed
+	Subscriptions []Subscription
+	// Deliveries holds the outbound QoS 2 deliveries. Group is zero, and Partition is the number of
+	// the subscription. Those of a removed subscription have Received set.
+	Deliveries []kernel.QoS2Delivery
+}
+
+// Backlog describes the unacknowledged messages of a subscription.
+type Backlog struct {
+	Subscription
+	Ready, Unacked int64
+
+	unreadPlain int64 // of Ready: not yet delivered, and only for a Linked subscription
+}
+
+// Totals counts the pending deliveries of many sessions.
+type Totals struct{ Ready, Unacked int64 }

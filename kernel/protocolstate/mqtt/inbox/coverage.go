@@ -1,0 +1,173 @@
+package inbox
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox/superset"
+)
+
+const (
+	// rebuildPause is the shortest time between two rebuilds of a superset.
+	rebuildPause = 10 * time.Second
+	// longSuperset is the length from which a rebuilt superset must be much shorter to replace it.
+	longSuperset = 32
+)
+
+// coverage keeps the superset of a tenant's inbox topic wide enough for its subscriptions.
+type coverage struct {
+	x      *Inboxes
+	tenant string
+	// subscribing is held for reading from cover until the subscriptions are stored.
+	subscribing sync.RWMutex
+	changing    chan struct{} // semaphore of a change to the catalog
+	nextRebuild time.Time     // used by maintain
+
+	mu       sync.Mutex
+	set      *superset.Set // in force on all nodes; nil if that is not known
+	topic    kernel.TopicID
+	revision uint64
+	wanted   []string          // wait for the next change
+	recent   *superset.Builder // nil unless a rebuild is running; the filters covered since it began
+}
+
+// cover returns the inbox topic once every node routes by a superset of filters.
+func (c *coverage) cover(ctx context.Context, filters []string) (topic kernel.TopicID, revision uint64, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := 0; i < len(filters) && c.recent != nil; i++ {
+		c.recent.Add(filters[i])
+	}
+	if c.covers(filters) {
+		return c.topic, c.revision, nil
+	}
+	c.wanted = append(c.wanted, filters...)
+	if err := c.beginChange(ctx); err != nil {
+		return topic, 0, err
+	}
+	defer c.endChange()
+	if !c.covers(filters) {
+		wanted := append(c.wanted, filters...)
+		c.wanted = nil
+		err = c.change(ctx, func(current []string) []string { return superset.New(current).Add(wanted...) })
+	}
+	return c.topic, c.revision, err
+}
+
+// covers reports whether the filters need no change. The caller holds mu.
+func (c *coverage) covers(filters []string) bool {
+	_, exists := c.x.service.cfg.View.State().TopicByID(c.topic)
+	return exists && c.set != nil && !slices.ContainsFunc(filters, func(f string) bool { return !c.set.Covers(f) })
+}
+
+// beginChange waits for the change in progress. The caller holds mu, which is released meanwhile.
+func (c *coverage) beginChange(ctx context.Context) error {
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	select {
+	case c.changing <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return errTimedOut
+	}
+}
+
+func (c *coverage) endChange() { <-c.changing }
+
+// change replaces the superset with the result of next. The caller holds mu, which is released
+// meanwhile, and has called beginChange.
+func (c *coverage) change(ctx context.Context, next func(current []string) []string) (err error) {
+	l := c.x.leader
+	known := c.set != nil
+	c.mu.Unlock()
+	var topic *kernel.Topic
+	var revision uint64
+	if !known { // the view may lack a change by an earlier leader, or one whose outcome was unknown
+		err = l.SyncCatalog(ctx)
+	}
+	if err == nil {
+		var current []string
+		if old, ok := c.x.topicOf(c.tenant); ok {
+			current = old.Filters
+		}
+		leads := func() bool { return l.Context().Err() == nil && l.Store().HasLease() }
+		topic, revision, err = c.x.service.cfg.Topology.SetInboxFilters(ctx, c.tenant, l.Location().Group, next(current), leads)
+	}
+	c.mu.Lock()
+	c.set = nil
+	if err == nil {
+		c.set = superset.New(topic.Filters)
+		c.topic = topic.ID
+		c.revision = revision
+	}
+	return err
+}
+
+// maintain rebuilds the superset from the stored subscriptions if some were removed, or if it does
+// not cover them, as after a restore of an older catalog. Only the compactor of b calls it.
+func (c *coverage) maintain(b *box) error {
+	if !b.uncovered.Load() && (!b.unsubscribed.Load() || time.Now().Before(c.nextRebuild)) {
+		return nil
+	}
+	b.unsubscribed.Store(false)
+	c.subscribing.Lock()
+	c.mu.Lock()
+	c.recent = new(superset.Builder)
+	c.mu.Unlock()
+	c.subscribing.Unlock()
+
+	began := time.Now()
+	list, err := b.buildSuperset()
+	c.nextRebuild = time.Now().Add(max(rebuildPause, scanRatio*time.Since(began)))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer func() { c.recent = nil }()
+	if err == nil {
+		err = c.replace(b, list)
+	}
+	if err != nil {
+		b.unsubscribed.Store(true)
+		return err
+	}
+	b.uncovered.Store(false)
+	return nil
+}
+
+// replace makes list, with the recent filters, the superset if that is worth a change. The caller
+// holds mu.
+func (c *coverage) replace(b *box, list []string) error {
+	if err := c.beginChange(b.ctx); err != nil {
+		return err
+	}
+	defer c.endChange()
+	list = slices.Compact(slices.Sorted(slices.Values(append(list, c.recent.List()...))))
+	old, ok := c.x.topicOf(c.tenant)
+	if !ok || old.ID != b.topic {
+		return nil
+	}
+	shorter := len(list) < len(old.Filters) && (len(old.Filters) < longSuperset || 2*len(list) <= len(old.Filters))
+	if !shorter && !b.uncovered.Load() {
+		return nil
+	}
+	c.set = nil // later subscriptions wait for the change
+	return c.change(b.ctx, func([]string) []string { return list })
+}
+
+// buildSuperset returns a superset of the stored subscriptions.
+func (b *box) buildSuperset() ([]string, error) {
+	var builder superset.Builder
+	err := b.store.Iterate(b.keys.sessions(), func(key, value []byte) error {
+		if _, suffix := b.keys.splitSessionKey(key); len(suffix) > 0 {
+			sub, err := decodeSubscription(0, value)
+			if err != nil {
+				return err
+			}
+			builder.Add(sub.Filter)
+		}
+		return b.err()
+	})
+	return builder.List(), err
+}

@@ -1,0 +1,272 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/kv"
+)
+
+const (
+	// maxReaders is the number of consumers of a data group that read their backlogs at a time.
+	maxReaders = 8
+	// rejoinWait is how long the consumers of a box that has failed may take to join the next one.
+	rejoinWait = 10 * time.Second
+)
+
+var (
+	errDropped  = &kernel.Error{Code: kernel.CodeNotFound, Detail: "the session was deleted with its virtual host"}
+	errTimedOut = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "timed out waiting for the messages of the session"}
+)
+
+// Inboxes holds the inboxes of one data group for one term. It is safe for concurrent use, but
+// the caller must serialize the calls that change one session. Methods with the parameter more
+// commit those writes together with their own, also if they have none. After CodeUnknown or
+// CodeUnavailable a call may be repeated.
+type Inboxes struct {
+	service   *Service
+	leader    *leader.Leader
+	current   chan struct{} // closed once the view has every inbox topic that has stored state
+	paused    atomic.Bool
+	readers   chan struct{} // semaphore
+	rejoining atomic.Int32  // boxes that were replaced within rejoinWait
+
+	mu        sync.RWMutex
+	boxes     map[kernel.TopicID]*box
+	coverages map[string]*coverage // by tenant
+}
+
+func newInboxes(s *Service, l *leader.Leader) *Inboxes {
+	return &Inboxes{
+		service: s, leader: l, current: make(chan struct{}), readers: make(chan struct{}, maxReaders),
+		boxes: make(map[kernel.TopicID]*box), coverages: make(map[string]*coverage),
+	}
+}
+
+// start opens the boxes that have stored state, and deletes the state of deleted topics.
+func (x *Inboxes) start() {
+	ctx := x.leader.Context()
+	var unknown []kernel.TopicID
+	for {
+		topics, err := x.storedTopics()
+		unknown = slices.DeleteFunc(topics, func(id kernel.TopicID) bool { return x.box(id) != nil })
+		if err == nil && len(unknown) > 0 {
+			err = x.leader.SyncCatalog(ctx)
+		}
+		if err == nil {
+			break
+		}
+		if !sleep(ctx, retryPause) {
+			return
+		}
+	}
+	close(x.current)
+	for _, id := range unknown {
+		if x.box(id) == nil {
+			x.deleteState(id)
+		}
+	}
+}
+
+func (x *Inboxes) storedTopics() (topics []kernel.TopicID, _ error) {
+	for next := []byte(keyPrefix); ; {
+		key, err := x.leader.Store().FirstKey([]byte(keyPrefix), next)
+		if len(key) < len(keyPrefix)+len(kernel.TopicID{}) {
+			return topics, err
+		}
+		id := kernel.TopicID(key[len(keyPrefix):])
+		topics = append(topics, id)
+		next = keysOf(id).kind(0xff, 0)
+	}
+}
+
+// deleteState deletes the keys of a deleted topic.
+func (x *Inboxes) deleteState(id kernel.TopicID) {
+	ctx := x.leader.Context()
+	for next := []byte(keysOf(id)); ; {
+		var writes []kernel.KV
+		size := 0
+		err := x.leader.Store().IterateFrom(keysOf(id), next, func(key, _ []byte) error {
+			writes = append(writes, kernel.KV{Key: slices.Clone(key)})
+			size += len(key)
+			if len(writes) == commitKeys || size >= commitBytes {
+				return kv.ErrStop
+			}
+			return nil
+		})
+		if err == nil && len(writes) == 0 {
+			return
+		}
+		if err == nil && x.leader.Put(ctx, writes) == nil {
+			next = writes[len(writes)-1].Key
+		} else if !sleep(ctx, retryPause) {
+			return
+		}
+	}
+}
+
+// box returns the box of an inbox topic of this data group, or nil if the view has no such topic.
+func (x *Inboxes) box(id kernel.TopicID) *box {
+	x.mu.RLock()
+	b := x.boxes[id]
+	x.mu.RUnlock()
+	if b != nil {
+		return b
+	}
+	topic, ok := x.service.cfg.View.State().TopicByID(id)
+	if !ok || topic.Kind != kernel.Inbox || topic.Location != x.leader.Location() {
+		return nil
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	b = x.boxes[id]
+	if b == nil {
+		b = newBox(x, topic)
+		x.boxes[id] = b
+		if !x.service.spawn(func() { x.serve(b) }) {
+			b.fail(rpc.ErrNotLeader)
+		}
+	}
+	return b
+}
+
+// serve runs a box, and replaces it after a failure.
+func (x *Inboxes) serve(b *box) {
+	l := x.leader
+	err := b.run()
+	if !errors.Is(err, errDropped) && sleep(l.Context(), retryPause) {
+		x.service.warnings.Warn().Err(err).Str("vhost", b.tenant).Msg("failed to read or write the state of MQTT sessions; loading it again")
+	}
+	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that b has proposed
+		if !sleep(l.Context(), retryPause) {
+			return
+		}
+	}
+	if !errors.Is(err, errDropped) {
+		x.rejoining.Add(1)
+		time.AfterFunc(rejoinWait, func() { x.rejoining.Add(-1) })
+	}
+	x.mu.Lock()
+	delete(x.boxes, b.topic)
+	x.mu.Unlock()
+	if x.box(b.topic) == nil {
+		x.deleteState(b.topic)
+	}
+}
+
+func (x *Inboxes) allBoxes() []*box {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return slices.Collect(maps.Values(x.boxes))
+}
+
+func (x *Inboxes) topicOf(tenant string) (*kernel.Topic, bool) {
+	return x.service.cfg.View.State().Topic(tenant, kernel.Inbox, routing.InboxTopic(x.leader.Location().Group))
+}
+
+// tenantBox returns the open box of a tenant, or nil if it has none.
+func (x *Inboxes) tenantBox(ctx context.Context, tenant string) (*box, error) {
+	topic, ok := x.topicOf(tenant)
+	if !ok {
+		select {
+		case <-x.current:
+		case <-x.leader.Context().Done():
+			return nil, rpc.ErrNotLeader
+		case <-ctx.Done():
+			return nil, errTimedOut
+		}
+		if topic, ok = x.topicOf(tenant); !ok {
+			return nil, nil
+		}
+	}
+	return x.openBox(ctx, topic.ID, 0)
+}
+
+// openBox returns the open box of a topic that existed at a catalog revision.
+func (x *Inboxes) openBox(ctx context.Context, id kernel.TopicID, revision uint64) (*box, error) {
+	b := x.box(id)
+	if b == nil {
+		if err := x.leader.Sync(ctx, id, revision); err != nil {
+			return nil, err
+		}
+		b = x.box(id)
+		if b == nil {
+			return nil, errDropped
+		}
+	}
+	if err := b.await(ctx, b.opened); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+func (x *Inboxes) coverageOf(tenant string) *coverage {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	c := x.coverages[tenant]
+	if c == nil {
+		c = &coverage{x: x, tenant: tenant, changing: make(chan struct{}, 1)}
+		x.coverages[tenant] = c
+	}
+	return c
+}
+
+// Join implements leader.Inboxes.
+func (x *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
+	b, err := x.openBox(ctx, req.Topic, req.Revision)
+	if err != nil {
+		return nil, err
+	}
+	c, err := b.join(req, to)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// SyncAcks implements leader.Inboxes.
+func (x *Inboxes) SyncAcks(ctx context.Context) error {
+	for _, b := range x.allBoxes() {
+		if err := b.awaitSave(ctx); err != nil && !errors.Is(err, errDropped) {
+			return err
+		}
+	}
+	return nil
+}
+
+// PauseDelivery implements leader.Inboxes.
+func (x *Inboxes) PauseDelivery(paused bool) { x.paused.Store(paused) }
+
+// Totals returns the pending deliveries of all sessions, by tenant. It does not block. The numbers
+// are a few seconds old, and Ready is an estimate if sessions that share a filter differ in progress.
+func (x *Inboxes) Totals() map[string]Totals {
+	totals := make(map[string]Totals)
+	for _, b := range x.allBoxes() {
+		if t := b.totals.Load(); t != nil && b.ctx.Err() == nil {
+			totals[b.tenant] = *t
+		}
+	}
+	return totals
+}
+
+// sleep reports false if ctx ends before d has passed.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,120 @@
+package superset
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// pattern is a parsed filter or entry of kernel.Topic.Filters.
+type pattern struct {
+	levels []string // without a final #
+	open   bool     // it ends with #
+	exact  bool     // see routing.ExactPrefix
+}
+
+func parse(entry string) pattern {
+	text, exact := routing.ParsePattern(entry)
+	// No queue or Kafka topic has a longer name.
+	p := pattern{levels: strings.Split(text, "/"), exact: exact && len(text) <= kernel.MaxName}
+	if last := len(p.levels) - 1; p.levels[last] == "#" {
+		p.levels = p.levels[:last]
+		p.open = true
+	}
+	return p
+}
+
+// text returns the pattern without routing.ExactPrefix.
+func (p pattern) text() string {
+	if p.open {
+		return strings.Join(append(slices.Clip(p.levels), "#"), "/")
+	}
+	return strings.Join(p.levels, "/")
+}
+
+// String returns the pattern as an entry of kernel.Topic.Filters.
+func (p pattern) String() string {
+	text := p.text()
+	if p.exact && kernel.HasWildcard(text) {
+		return routing.ExactPrefix + text
+	}
+	return text
+}
+
+// dollar reports whether the names that p matches begin with $. Otherwise none of them does.
+func (p pattern) dollar() bool { return len(p.levels) > 0 && strings.HasPrefix(p.levels[0], "$") }
+
+// wildcard returns the level that matches any value that p may have at position i.
+func (p pattern) wildcard(i int) string {
+	if i == 0 && p.dollar() {
+		return routing.AnyDollar
+	}
+	return "+"
+}
+
+func isWildcard(level string) bool { return level == "+" || level == routing.AnyDollar }
+
+// covers reports whether p matches every name that q matches.
+func (p pattern) covers(q pattern) bool {
+	if q.exact && !p.exact || p.dollar() != q.dollar() || len(q.levels) < len(p.levels) {
+		return false
+	}
+	if !p.open && (q.open || len(q.levels) > len(p.levels)) {
+		return false
+	}
+	for i, level := range p.levels {
+		if level != q.levels[i] && !isWildcard(level) {
+			return false
+		}
+	}
+	return true
+}
+
+// truncate returns a pattern that covers p and has at most depth levels and maxPatternBytes.
+func (p pattern) truncate(depth int) pattern {
+	size := 0
+	for i, level := range p.levels {
+		size += len(level)
+		fits := size <= maxPatternBytes-len("/#") || !p.open && i == len(p.levels)-1 && size <= maxPatternBytes
+		if i < depth && fits {
+			size += len("/")
+			continue
+		}
+		if i == 0 && p.dollar() {
+			return pattern{levels: []string{routing.AnyDollar}, open: true, exact: p.exact}
+		}
+		return pattern{levels: p.levels[:i], open: true, exact: p.exact}
+	}
+	return p
+}
+
+// positions is a set of level indexes below maxLevels.
+type positions uint32
+
+func (s positions) has(i int) bool { return s&(1<<i) != 0 }
+
+// differences returns where p and q differ. ok is false if they have different shapes.
+func (p pattern) differences(q pattern) (at positions, ok bool) {
+	if len(p.levels) != len(q.levels) || p.open != q.open || p.exact != q.exact || p.dollar() != q.dollar() {
+		return 0, false
+	}
+	for i, level := range p.levels {
+		if level != q.levels[i] {
+			at |= 1 << i
+		}
+	}
+	return at, true
+}
+
+// widen returns p with wildcards at some positions.
+func (p pattern) widen(at positions) pattern {
+	levels := slices.Clone(p.levels)
+	for i := range levels {
+		if at.has(i) {
+			levels[i] = p.wildcard(i)
+		}
+	}
+	return pattern{levels: levels, open: p.open, exact: p.exact}
+}

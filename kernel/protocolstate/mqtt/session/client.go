@@ -1,0 +1,97 @@
+package session
+
+import (
+	"context"
+	"errors"
+
+	"google.golang.org/grpc"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+)
+
+// managerClient calls the manager of a data group. If that is on this node, the calls that every
+// connection makes skip the router and its copies of the messages.
+type managerClient struct {
+	sessionpb.ManagerClient
+	s     *Service
+	group uint32
+}
+
+// managerAt returns a client for the manager of a data group.
+func (s *Service) managerAt(l kernel.Location) sessionpb.ManagerClient {
+	if c, ok := s.clients.Load(l.Group); ok {
+		return c.(*managerClient)
+	}
+	c := &managerClient{sessionpb.NewManagerClient(s.cfg.Router.At(l)), s, l.Group}
+	s.clients.Store(l.Group, c)
+	return c
+}
+
+// callLocal calls a method of the group's manager if that is on this node. The router must repeat
+// the call unless done is set.
+func callLocal[Req, Res any](ctx context.Context, c *managerClient, method func(*manager, context.Context, Req) (Res, error), req Req) (res Res, done bool, err error) {
+	m, ok := c.s.managers.Load(c.group)
+	if !ok {
+		return res, false, nil
+	}
+	res, err = method(m.(*manager), ctx, req)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return res, true, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", err)
+	case kernel.Unserved(err), errors.Is(err, context.Canceled):
+		return res, false, nil
+	}
+	return res, true, err
+}
+
+func (c *managerClient) Attach(ctx context.Context, req *sessionpb.AttachRequest, opts ...grpc.CallOption) (*sessionpb.AttachResponse, error) {
+	if res, done, err := callLocal(ctx, c, (*manager).Attach, req); done {
+		return res, err
+	}
+	return c.ManagerClient.Attach(ctx, req, opts...)
+}
+
+func (c *managerClient) Detach(ctx context.Context, req *sessionpb.DetachRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+	if res, done, err := callLocal(ctx, c, (*manager).Detach, req); done {
+		return res, err
+	}
+	return c.ManagerClient.Detach(ctx, req, opts...)
+}
+
+func (c *managerClient) Subscribe(ctx context.Context, req *sessionpb.SubscribeRequest, opts ...grpc.CallOption) (*sessionpb.SubscribeResponse, error) {
+	if res, done, err := callLocal(ctx, c, (*manager).Subscribe, req); done {
+		return res, err
+	}
+	return c.ManagerClient.Subscribe(ctx, req, opts...)
+}
+
+// attachAtSlot sends req to the manager of the session's slot, and sets h.location and h.manager.
+// They stay valid, because a slot with a session does not move. After an error h.manager is nil if
+// no manager was called.
+func (h *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
+	cfg := &h.s.cfg
+	t := h.client.Tenant()
+	for !t.Dropped() {
+		location, ok := t.SessionGroup(h.clientID)
+		if !ok {
+			if err := cfg.Topology.AssignSlots(ctx, t); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		h.location = location
+		h.manager = h.s.managerAt(location)
+		req.Revision = cfg.View.State().Revision()
+		res, err := h.manager.Attach(ctx, req)
+		if err != nil || res.MovedAt == 0 {
+			return res, err
+		}
+		if err := cfg.Controller.AwaitRevision(ctx, res.MovedAt); err != nil {
+			return nil, err
+		}
+	}
+	return nil, topology.NoTenant(h.tenant)
+}

@@ -1,0 +1,469 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+)
+
+const (
+	// roundWidth and roundBytes limit the subscriptions that are stored with one commit.
+	roundWidth = 1024
+	roundBytes = 256 << 10
+	// joinAttempts limits how often a share group is created because it was deleted before the
+	// join.
+	joinAttempts = 3
+	// resumeSyncWait bounds the wait for other nodes to learn a resumed session's filters.
+	resumeSyncWait = time.Second
+)
+
+// Spec requests a subscription and names its receivers.
+type Spec struct {
+	Subscription kernel.Subscription
+	// To gets the deliveries of a shared subscription, and is told when any kind is revoked.
+	To   kernel.Receiver
+	Live kernel.TransientSubscriber
+	// SkipsRetained says that the caller will not read the matching retained messages.
+	SkipsRetained bool
+}
+
+// Subscribed is the result of a Spec. Without a Consumer and a Number, messages are delivered from
+// memory.
+type Subscribed struct {
+	Consumer Consumer // of a shared subscription
+	// Number is above 0 for a subscription in the inbox; see JoinInbox. It is also set with Err if
+	// the stored subscription is no longer permitted.
+	Number  int32
+	Existed bool // it has replaced a subscription to the same filter
+	Err     error
+
+	routed bool // all nodes were routing to it before
+}
+
+// Consumer is the part of a datagroup.Consumer that a subscriber uses. The session stops it.
+type Consumer interface {
+	Credit(n int)
+	Settle(o kernel.Outcome, partition int32, first, last int64)
+	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	RejectQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	CompleteQoS2(id kernel.QoS2ID)
+	Reacquire(records []kernel.RecordID) []bool
+	Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error)
+}
+
+// subscription is one subscription of an attached session, with its message source.
+type subscription struct {
+	kernel.Subscription
+	kind   kernel.TopicKind // decides which permissions it needs, and names a shared one's topic
+	inbox  bool
+	number int32 // in the inbox
+
+	to       kernel.Receiver // nil without a source
+	live     *transient.Subscription
+	consumer *consume.Consumer
+	// retired is the consumer of the replaced subscription. It gets no new deliveries but keeps
+	// its unacked ones.
+	retired *consume.Consumer
+}
+
+func (s *subscription) shared() bool { return kernel.IsShare(s.Filter) }
+
+// shareGroup returns the address of a shared subscription.
+func (h *Session) shareGroup(s *subscription) kernel.ShareGroupAddress {
+	addr, _, _ := kernel.ParseShare(h.tenant, s.Filter) // checked by newSubscription
+	addr.Kind = s.kind
+	return addr
+}
+
+// allow checks that the user may have a subscription.
+func (h *Session) allow(s *subscription) error {
+	if s.shared() {
+		return h.client.AllowSubscription(h.shareGroup(s))
+	}
+	return h.client.AllowTopic(s.kind, s.Filter)
+}
+
+// stored returns the subscription as the manager stores it.
+func (h *Session) stored(s *subscription) *sessionpb.Subscription {
+	return &sessionpb.Subscription{
+		Filter: []byte(s.Filter), Qos: uint32(s.QoS), Options: uint32(s.Options), Identifier: s.Identifier,
+		Grouped: s.shared(), Inbox: s.inbox, Kind: uint32(s.kind),
+		Isolated: s.shared() && s.kind == kernel.Plain && h.client.Isolates(h.shareGroup(s).Topic),
+	}
+}
+
+// change is a subscription being created.
+type change struct {
+	old, next *subscription
+	spec      *Spec
+	out       *Subscribed
+}
+
+// Subscribe adds or replaces subscriptions in order, batching commits. On return they are stored,
+// and publishes on all nodes reach them. Share addresses join their group. Other filters are in the
+// inbox, or are received from memory if the session has no expiry. A replaced subscription can still
+// settle its unacked deliveries until Detach or the next replacement.
+//
+// Results are in the order of specs and fail independently: CodeInvalidName, CodeNotFound
+// ($queue), CodeAccessRefused, CodeLocked, CodeLimit. If err is set (CodeFenced, CodeUnavailable,
+// CodeUnknown), the state of the subscriptions is unknown and the caller must detach.
+func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed, err error) {
+	growStack()
+	if out, err = h.subscribeAll(ctx, specs); err != nil {
+		return nil, err
+	}
+	return out, h.sync(ctx, specs, out)
+}
+
+// sync waits until the other nodes know the new transient subscriptions, and until each retained
+// publish is either stored or routed to the subscriptions.
+func (h *Session) sync(ctx context.Context, specs []Spec, out []Subscribed) error {
+	var readsRetained, isNew bool
+	for i, r := range out {
+		if r.isTransient() && !r.routed {
+			return h.s.cfg.Transient.Sync(ctx)
+		}
+		if r.Err == nil && r.Consumer == nil && !specs[i].SkipsRetained {
+			readsRetained = true
+			isNew = isNew || !r.routed
+		}
+	}
+	switch {
+	case isNew:
+		return h.s.cfg.Transient.SyncRetained(ctx)
+	case readsRetained:
+		return h.s.cfg.Transient.SyncLocal(ctx)
+	}
+	return nil
+}
+
+// isTransient reports whether the result is a subscription that is fed from memory.
+func (s Subscribed) isTransient() bool { return s.Err == nil && s.Consumer == nil && s.Number == 0 }
+
+// Resubscribe is Subscribe for the subscriptions of Resume, which are stored again only if their
+// share groups are missing or their permissions have changed. It waits only briefly for other
+// nodes, because clients often resume when one has failed.
+func (h *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
+	out, err := h.subscribeAll(ctx, specs)
+	if slices.ContainsFunc(out, Subscribed.isTransient) {
+		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
+		defer cancel()
+		_ = h.s.cfg.Transient.Sync(ctx) // a slow node learns the filters later
+	}
+	return out, err
+}
+
+func (h *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed, error) {
+	if err := h.lock(); err != nil {
+		return nil, err
+	}
+	defer h.mu.Unlock()
+	out := make([]Subscribed, len(specs))
+	for first := 0; first < len(specs); {
+		n := roundLength(specs[first:])
+		if err := h.subscribe(ctx, h.prepare(specs[first:first+n], out[first:])); err != nil {
+			return nil, err
+		}
+		first += n
+	}
+	return out, nil
+}
+
+// roundLength returns how many of the specs can be made together: one that replaces another has
+// to wait for it.
+func roundLength(specs []Spec) int {
+	seen, size := make(map[string]bool, min(len(specs), roundWidth)), 0
+	for i := range specs {
+		filter := specs[i].Subscription.Filter
+		if seen[filter] || i == roundWidth || size > roundBytes {
+			return i
+		}
+		seen[filter], size = true, size+len(filter)
+	}
+	return len(specs)
+}
+
+// prepare returns the changes that are valid, permitted and within the limits.
+func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
+	count, bytes := h.subs.Len(), h.filterBytes
+	for i := range specs {
+		filter := specs[i].Subscription.Filter
+		old, _ := h.subs.Get(filter)
+		next, err := h.newSubscription(specs[i].Subscription, old)
+		if err == nil && old == nil {
+			if err = h.checkLimits(next, count+1, bytes+len(filter)); err == nil {
+				count, bytes = count+1, bytes+len(filter)
+			}
+		}
+		out[i].Err = err
+		if err == nil {
+			round = append(round, change{old, next, &specs[i], &out[i]})
+		} else if old != nil {
+			out[i].Number = old.number
+		}
+	}
+	return round
+}
+
+// newSubscription chooses and authorizes the source of a subscription. It keeps the kind of old,
+// which may be nil, while the user may read that.
+func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s *subscription, err error) {
+	s = &subscription{Subscription: sub}
+	s.inbox = h.durable && !s.shared()
+	addr := kernel.ShareGroupAddress{Kind: kernel.Filter, Topic: sub.Filter}
+	if s.shared() {
+		addr, _, err = kernel.ParseShare(h.tenant, sub.Filter)
+	}
+	if err == nil && addr.Kind == kernel.Filter {
+		err = kernel.CheckFilter(addr.Topic)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case old != nil && old.inbox == s.inbox && h.client.MayReadTopic(old.kind, addr.Topic):
+		addr.Kind = old.kind
+		s.number = old.number
+	case s.shared():
+		addr = h.client.ResolveSubscription(addr)
+	case s.inbox && !metacache.HasFixedKind(addr):
+		addr.Kind = h.client.SubscriptionKind(addr.Topic)
+	}
+	s.kind = addr.Kind
+	return s, h.allow(s)
+}
+
+// checkLimits returns CodeLimit unless the session may add sub, after which it would have count
+// subscriptions with bytes of filters.
+func (h *Session) checkLimits(sub *subscription, count, bytes int) error {
+	topic := sub.Filter
+	if sub.shared() {
+		topic = h.shareGroup(sub).Topic
+	}
+	switch l := &h.s.cfg.Limits; {
+	case count > l.Subscriptions:
+		return kernel.Errorf(kernel.CodeLimit, "session", h.clientID, "too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
+	case bytes > l.SubscriptionBytes:
+		return kernel.Errorf(kernel.CodeLimit, "session", h.clientID, "the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
+	case mayCreate(sub.Filter) && strings.Count(topic, "/") >= l.FilterLevels:
+		return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many levels (limit %d, mqtt.max_filter_levels)", l.FilterLevels)
+	}
+	return nil
+}
+
+// mayCreate reports whether a subscription creates its share group if that is missing.
+func mayCreate(filter string) bool {
+	_, create, err := kernel.ParseShare("", filter)
+	return create || err != nil
+}
+
+// subscribe stores one round of changes and starts their deliveries.
+func (h *Session) subscribe(ctx context.Context, round []change) error {
+	for _, c := range round {
+		if c.old != nil && c.old.shared() && c.old.kind != c.next.kind {
+			leave(h.stopFeed(c.old)) // the deletion of its group does not concern the client
+		}
+	}
+	if err := h.store(ctx, slices.DeleteFunc(slices.Clone(round), h.isStored)); err != nil {
+		return err
+	}
+	round = slices.DeleteFunc(round, func(c change) bool { return c.out.Err != nil })
+	shared := slices.DeleteFunc(slices.Clone(round), func(c change) bool { return !c.next.shared() })
+	err := forEach(shared, func(_ int, c change) error { return h.join(ctx, c) })
+	for _, c := range round { // also after an error, so that Detach finds the consumers
+		if c.out.Err == nil {
+			h.activate(c)
+		}
+	}
+	return err
+}
+
+// isStored reports whether a change needs nothing from the manager.
+func (h *Session) isStored(c change) bool {
+	if c.old == nil || c.old.Subscription != c.next.Subscription || c.old.inbox != c.next.inbox || c.old.kind != c.next.kind {
+		return false
+	}
+	if !c.next.shared() {
+		return true
+	}
+	state, addr := h.s.cfg.View.State(), h.shareGroup(c.next)
+	_, g := metacache.Lookup(state, addr)
+	return g != nil && state.Holds(g.Topic, addr.Group, h.clientID)
+}
+
+// store has the manager store the changes and create their share groups.
+func (h *Session) store(ctx context.Context, round []change) error {
+	if len(round) == 0 {
+		return nil
+	}
+	req := &sessionpb.SubscribeRequest{Holder: h.holder}
+	for _, c := range round {
+		req.Subscriptions = append(req.Subscriptions, h.stored(c.next))
+	}
+	res, err := h.manager.Subscribe(ctx, req)
+	if mustDetach(err) {
+		return err
+	}
+	h.inbox.locate(res.GetInboxTopic(), res.GetInboxRevision())
+	for i, c := range round {
+		c.out.Err = cmp.Or(err, res.GetErrors()[uint32(i)].Err())
+		if c.out.Err == nil && c.next.inbox {
+			c.next.number = res.Numbers[i]
+		}
+	}
+	return nil
+}
+
+// mustDetach reports whether an error leaves the attachment unusable.
+func mustDetach(err error) bool {
+	return kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced
+}
+
+// join joins the share group of a stored change. If the group refuses, it restores the old
+// subscription and sets the change's error.
+func (h *Session) join(ctx context.Context, c change) error {
+	sub, addr := c.next, h.shareGroup(c.next)
+	opt := kernel.ConsumerOptions{AutoSettle: sub.QoS == 0, Session: h.clientID, Tag: sub.Filter}
+	m, err := h.consumers.JoinSession(ctx, addr, opt, h.epoch, c.spec.To)
+	for attempt := 1; attempt < joinAttempts && kernel.CodeOf(err) == kernel.CodeNotFound; attempt++ {
+		if err = cmp.Or(h.store(ctx, []change{c}), c.out.Err); err == nil {
+			m, err = h.consumers.JoinSession(ctx, addr, opt, h.epoch, c.spec.To)
+		}
+	}
+	sub.consumer, c.out.Err = m, err
+	switch {
+	case err == nil && h.durable && sub.QoS == 2:
+		return h.addGroup(ctx, m.Location())
+	case err == nil || mustDetach(err):
+		return err
+	case c.old != nil:
+		return h.store(ctx, []change{{next: c.old, out: &Subscribed{}}})
+	}
+	_, err = h.manager.Unsubscribe(ctx, &sessionpb.SubscribeRequest{Holder: h.holder, Subscriptions: []*sessionpb.Subscription{h.stored(sub)}})
+	return err
+}
+
+// activate replaces the old subscription of a change, without a gap in its deliveries.
+func (h *Session) activate(c change) {
+	sub, old := c.next, cmp.Or(c.old, &subscription{})
+	sub.to = c.spec.To
+	if sub.inbox {
+		c.out.Number = sub.number
+		c.out.routed = old.inbox
+	} else if !sub.shared() {
+		c.out.routed = old.live != nil && old.QoS >= sub.QoS
+		sub.live = h.s.cfg.Transient.Subscribe(h.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live})
+	} else if old.consumer != nil && old.QoS > 0 && old.kind == sub.kind {
+		old.consumer.Stop()
+		sub.retired, old.consumer = old.consumer, nil
+	}
+	leave(h.stopFeed(old))
+	h.put(sub)
+	c.out.Existed = c.old != nil
+	if sub.consumer != nil {
+		c.out.Consumer = sub.consumer
+	}
+}
+
+func (h *Session) put(sub *subscription) {
+	if !h.subs.Has(sub.Filter) {
+		h.filterBytes += len(sub.Filter)
+	}
+	h.subs = h.subs.Put(sub.Filter, sub)
+}
+
+// stopFeed ends a subscription's delivery from memory and returns its consumers, which must
+// leave.
+func (h *Session) stopFeed(sub *subscription) []*consume.Consumer {
+	if sub.live != nil {
+		h.s.cfg.Transient.Unsubscribe(sub.live)
+	}
+	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(m *consume.Consumer) bool { return m == nil })
+	sub.to = nil
+	sub.live = nil
+	sub.consumer = nil
+	sub.retired = nil
+	return consumers
+}
+
+func leave(consumers []*consume.Consumer) {
+	_ = forEach(consumers, func(_ int, m *consume.Consumer) error {
+		m.Leave()
+		return nil
+	})
+}
+
+// Unsubscribe removes subscriptions with one commit and reports for each filter whether it
+// existed. The unacked deliveries of a shared subscription stay with its consumer until Settle or
+// Detach. After an error the caller must detach.
+func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error) {
+	if err := h.lock(); err != nil {
+		return nil, err
+	}
+	defer h.mu.Unlock()
+	existed = make([]bool, len(filters))
+	req := &sessionpb.SubscribeRequest{Holder: h.holder}
+	for i, filter := range filters {
+		sub, _ := h.subs.Get(filter)
+		existed[i] = sub != nil
+		if sub == nil {
+			continue
+		}
+		h.subs = h.subs.Delete(filter)
+		h.filterBytes -= len(filter)
+		req.Subscriptions = append(req.Subscriptions, &sessionpb.Subscription{Filter: []byte(filter)})
+		h.drain(h.stopFeed(sub))
+	}
+	if len(req.Subscriptions) > 0 {
+		_, err = h.manager.Unsubscribe(ctx, req)
+	}
+	return existed, err
+}
+
+// drain stops consumers and keeps them until the attachment ends.
+func (h *Session) drain(consumers []*consume.Consumer) {
+	for _, m := range consumers {
+		m.Drain()
+		limit := h.s.cfg.Limits.Draining
+		h.draining = append(h.draining, m)
+		if len(h.draining) > limit {
+			h.s.limitLog.Warn().Str("client", h.clientID).Int("limit", limit).
+				Msg("too many removed shared subscriptions on one connection (mqtt.max_unsubscribed_shares); any unacknowledged messages of the oldest are requeued")
+			h.draining[0].Leave()
+			h.draining = slices.Delete(h.draining, 0, 1)
+		}
+	}
+}
+
+// Revoke stops delivery on subscriptions that are no longer permitted, and tells their receivers.
+// If one is in the inbox, the whole inbox stops. They resume if the client reconnects with the
+// permission restored.
+func (h *Session) Revoke() {
+	if h.lock() != nil {
+		return
+	}
+	defer h.mu.Unlock()
+	for _, sub := range h.subscriptions {
+		to := sub.to
+		if to == nil {
+			continue
+		}
+		err := h.allow(sub)
+		if err == nil {
+			continue
+		}
+		leave(h.stopFeed(sub))
+		if m := h.inbox.joined(); m != nil && sub.inbox {
+			m.Stop()
+		}
+		to.Ended(err)
+	}
+}

@@ -1,0 +1,41 @@
+package session
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+)
+
+// willSubject returns the auth.Subject that publishes the will of c to a topic.
+func willSubject(c *topology.Client, topic string) []byte {
+	r := c.Rights()
+	if r == nil || c.IsOperator() || r.Delegated() && c.AllowName(topic) != nil {
+		return []byte(c.Identity().User) // without a grant, an external identity has no permissions
+	}
+	return []byte(r.WillSubject(topic))
+}
+
+// RenewWill stores the client's current grant with its will, if it has one.
+func (h *Session) RenewWill(ctx context.Context) error {
+	if h.willTopic == "" || h.detached.Load() {
+		return nil
+	}
+	_, err := h.manager.RenewWill(ctx, &sessionpb.RenewWillRequest{Holder: h.holder, Subject: willSubject(h.client, h.willTopic)})
+	return err
+}
+
+// RenewWill implements sessionpb.ManagerServer.
+func (m *manager) RenewWill(ctx context.Context, req *sessionpb.RenewWillRequest) (*kernelpb.Empty, error) {
+	r, err := m.lockHeld(ctx, req.Holder)
+	if err != nil {
+		return nil, err
+	}
+	defer r.finishLater()
+	if r.Will != nil {
+		r.Will.Subject = req.Subject
+		r.dirty = true
+	}
+	return &kernelpb.Empty{}, r.commit()
+}

@@ -1,0 +1,144 @@
+package metacache
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Declaration returns the queue declaration of a share group of topic t, or nil.
+func Declaration(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
+	if g.Address.IsOwn() {
+		return t.Queue
+	}
+	return g.Queue
+}
+
+// QueueType returns the declared type of a share group of topic t, or Classic.
+func QueueType(t *kernel.Topic, g *catalog.ShareGroup) kernel.QueueType {
+	if q := Declaration(t, g); q != nil {
+		return q.Type
+	}
+	return kernel.Classic
+}
+
+// QueueName returns the name under which a share group appears as a queue.
+func QueueName(a kernel.ShareGroupAddress) string {
+	if a.IsOwn() {
+		return a.Topic
+	}
+	return a.String()
+}
+
+// CreatedByKafka reports whether a share group was created by Kafka and never declared.
+func CreatedByKafka(g *catalog.ShareGroup) bool { return g.AcquiredLimit > 0 }
+
+// queueOf is Declaration, except that a provisional queue counts as one without arguments.
+func queueOf(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
+	if g.Address.IsOwn() && t.Queue == nil && !g.Auto {
+		return &kernel.Queue{Durable: true}
+	}
+	return Declaration(t, g)
+}
+
+// QueuePolicies returns the policies that apply to a share group of topic; none if the group
+// is not a queue.
+func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.ShareGroup) policy.Effective {
+	if q := queueOf(topic, g); q != nil {
+		return t.Policies().Queue(QueueName(g.Address), q.Type)
+	}
+	return policy.Effective{}
+}
+
+// policies returns a tenant's policies. The nil set of a missing tenant is empty.
+func (v *View) policies(tenant string) *policy.Set {
+	if t, ok := v.Tenant(tenant); ok {
+		return t.Policies()
+	}
+	return nil
+}
+
+// Limits returns the limits of a share group of topic t, from its declaration and the current
+// policies, or nil if it has none.
+func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
+	l, q := kernel.NoLimits(), queueOf(t, g)
+	switch {
+	case g.Route != nil:
+		if r := g.Route; r.DeadLetter != "" {
+			l.DeadLetter = true
+			l.DeadLetterExchange = kernel.ExchangeDefault
+			l.DeadLetterKey = &r.DeadLetter
+		}
+	case CreatedByKafka(g):
+		// Policies may set no TTL or length limit: such a group must not block the topic's producers.
+		l.DeliveryLimit = g.AcquiredLimit - 1 // it counts redeliveries
+		p := v.undeclaredLimits(t, g)
+		l.Retry = p.Retry
+		l.OrderBy = p.OrderBy
+		l.DeadLetter = p.DeadLetter
+		l.DeadLetterExchange = p.DeadLetterExchange
+		l.DeadLetterKey = p.DeadLetterKey
+		l.DeadLetterAuthor = p.DeadLetterAuthor
+	case q != nil:
+		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(policy.Declared(q), q)
+		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
+			l.AtLeastOnce = false // otherwise the queue would grow without bound
+		}
+	case !g.Address.IsPrivate(): // an MQTT shared subscription
+		p := v.undeclaredLimits(t, g)
+		l.Retry = p.Retry
+		l.OrderBy = p.OrderBy
+	}
+	l.Paused = g.Paused
+	if l == kernel.NoLimits() {
+		return nil
+	}
+	return &l
+}
+
+// undeclaredLimits returns the limits that a share group would have as a classic queue.
+func (v *View) undeclaredLimits(t *kernel.Topic, g *catalog.ShareGroup) kernel.Limits {
+	q := &kernel.Queue{Durable: true, Arguments: g.Arguments}
+	return v.policies(t.Tenant).Queue(QueueName(g.Address), kernel.Classic).Limits(policy.Declared(q), q)
+}
+
+// Retention returns a topic's effective retention, including its cleanup policy and
+// timestamp type.
+func (v *View) Retention(t *kernel.Topic) kernel.Retention {
+	r := t.Config.Cleanup(v.RetentionLimits(t))
+	r.LogAppendTime = t.Config.UsesLogAppendTime()
+	return r
+}
+
+// RetentionLimits returns a topic's age and size limits, including policies if it is a queue.
+func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
+	kind := kernel.Classic
+	own := t.Retention
+	age := false
+	bytes := false
+	switch {
+	case t.Queue != nil:
+		args := t.Queue.Arguments
+		if a := policy.Argument(args, "x-"+policy.DedupWindow); a != nil {
+			ms, _ := a.Value.(int64)
+			own.Dedup = policy.Window(ms)
+		}
+		kind = t.Queue.Type
+		age = policy.Argument(args, "x-retention") != nil || t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
+		bytes = policy.Argument(args, "x-retention-bytes") != nil || t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
+	case t.ExpiresAt.IsZero():
+		return t.Retention
+	}
+	if t.Kind != kernel.Plain {
+		return own
+	}
+	effective := v.policies(t.Tenant).Queue(t.Name, kind)
+	r := effective.Retention(own, age, bytes)
+	if kind == kernel.Stream {
+		r = effective.StreamRetention(r)
+	}
+	if t.Log {
+		return policy.LongerRetention(r, own)
+	}
+	return r
+}

@@ -1,0 +1,121 @@
+// Package metacache derives a node's routing tables, policies and permissions from its catalog
+// replica. Every node has one View, which changes only when the replica applies a command.
+package metacache
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// View is safe for concurrent use. While a command is being applied, policies change first,
+// then State, then the routing tables and Revision, and the watchers run last.
+type View struct {
+	state     atomic.Pointer[catalog.State]
+	revision  atomic.Uint64
+	directory atomic.Pointer[auth.Directory]
+	tenants   atomic.Pointer[map[string]*Tenant] // copy on write
+
+	mu       sync.Mutex // serializes Apply and guards watchers
+	watchers []*Watcher
+}
+
+// A Watcher is called in order for every change, once the View shows it. Nil changes mean
+// that anything may differ between before and after. It must not block or call Watch.
+type Watcher func(before, after *catalog.State, changes []catalog.Op)
+
+// New returns the view of an empty catalog. links are those of auth.NewDirectory.
+func New(links ...auth.Link) *View {
+	v, empty := &View{}, &catalog.State{}
+	v.state.Store(empty)
+	v.directory.Store(auth.NewDirectory(empty, links...))
+	v.tenants.Store(&map[string]*Tenant{})
+	return v
+}
+
+// State returns the catalog. It is at least as recent as any table loaded before the call.
+func (v *View) State() *catalog.State { return v.state.Load() }
+
+// Revision returns the latest catalog revision that all parts of the view show.
+func (v *View) Revision() uint64 { return v.revision.Load() }
+
+// Directory returns the users and permissions. The pointer changes only when they do, so
+// results may be cached by it.
+func (v *View) Directory() *auth.Directory { return v.directory.Load() }
+
+// Tenant returns a tenant. The value stays the same until the tenant is deleted.
+func (v *View) Tenant(name string) (*Tenant, bool) {
+	t, ok := (*v.tenants.Load())[name]
+	return t, ok
+}
+
+// Tenants returns all tenants by name.
+func (v *View) Tenants() []*Tenant {
+	return slices.SortedFunc(maps.Values(*v.tenants.Load()), func(a, b *Tenant) int { return cmp.Compare(a.name, b.name) })
+}
+
+// Watch calls fn for every later change until stop is called.
+func (v *View) Watch(fn Watcher) (stop func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.watchers = append(v.watchers, &fn)
+	return func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.watchers = slices.DeleteFunc(v.watchers, func(w *Watcher) bool { return w == &fn })
+	}
+}
+
+// Apply is the catalog's OnApply hook. Nil changes rebuild the view from after.
+func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	u := update{view: v, before: v.State(), after: after, tenants: *v.tenants.Load(), drafts: make(map[*Tenant]*draft)}
+	if changes == nil {
+		u.rebuild()
+	}
+	for _, op := range changes {
+		u.apply(op)
+	}
+	u.publish()
+	for _, w := range v.watchers {
+		(*w)(u.before, after, changes)
+	}
+}
+
+// Lookup returns the share group at an address and its topic, or nil for each that is missing.
+func Lookup(s *catalog.State, addr kernel.ShareGroupAddress) (*kernel.Topic, *catalog.ShareGroup) {
+	topic, ok := s.Topic(addr.Tenant, addr.Kind, addr.Topic)
+	if !ok {
+		return nil, nil
+	}
+	g, _ := s.ShareGroup(topic.ID, addr.Group)
+	return topic, g
+}
+
+// HasFixedKind reports whether the text of a share address determines its kind.
+func HasFixedKind(addr kernel.ShareGroupAddress) bool {
+	return addr.IsOwn() || kernel.HasWildcard(addr.Topic)
+}
+
+// ExistingGroup sets the kind of a parsed share address to that of the first existing group
+// that accept takes. A nil accept takes any.
+func ExistingGroup(s *catalog.State, addr kernel.ShareGroupAddress, accept func(kernel.ShareGroupAddress) bool) (_ kernel.ShareGroupAddress, found bool) {
+	if HasFixedKind(addr) {
+		return addr, false
+	}
+	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
+		other := addr
+		other.Kind = kind
+		if _, g := Lookup(s, other); g != nil && (accept == nil || accept(other)) {
+			return other, true
+		}
+	}
+	return addr, false
+}
