@@ -1,9 +1,7 @@
 package amqp
 
 import (
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -11,24 +9,6 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
-
-// api calls the management API as guest and decodes the response into out, if not nil.
-func api(t *testing.T, at harness.Addresses, method, path, body string, out any) {
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+at.HTTP+"/api/"+path, strings.NewReader(body))
-	must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
-	defer resp.Body.Close()
-	if resp.StatusCode >= 300 {
-		t.Fatalf("%s %s: got %s, want success", method, path, resp.Status)
-	}
-	if out != nil {
-		must(t, json.NewDecoder(resp.Body).Decode(out))
-	}
-}
 
 // wantException checks the reply code of err and a part of its text.
 func wantException(t *testing.T, what string, err error, code int, text string) {
@@ -61,7 +41,7 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 			Arguments args
 			Consumers []struct{ Arguments args } `json:"consumer_details"`
 		}
-		api(t, shared, http.MethodGet, "queues/%2F/"+q, "", &got)
+		shared.API().Get(t, "queues/%2F/"+q, &got)
 		if fmt.Sprint(got.Arguments) != fmt.Sprint(given) {
 			t.Errorf("%s queue arguments = %v, want %v", kind, got.Arguments, given)
 		}
@@ -72,7 +52,7 @@ func TestHintsAndApplicationArgumentsAreStored(t *testing.T) {
 	x := name("exchange")
 	must(t, ch.ExchangeDeclare(x, "fanout", true, false, false, false, own))
 	var got struct{ Arguments args }
-	api(t, shared, http.MethodGet, "exchanges/%2F/"+x, "", &got)
+	shared.API().Get(t, "exchanges/%2F/"+x, &got)
 	if fmt.Sprint(got.Arguments) != fmt.Sprint(own) {
 		t.Errorf("exchange arguments = %v, want %v", got.Arguments, own)
 	}

@@ -8,29 +8,10 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
-	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/broker"
-	front "github.com/trivium-mq/trivium/protocols/amqp"
 )
-
-// failoverNode is an AMQP server on a node that gains and loses leadership.
-type failoverNode struct {
-	*harness.FailoverNode
-	t    *testing.T
-	addr string
-}
-
-func newFailoverNode(t *testing.T) *failoverNode {
-	t.Helper()
-	s := &failoverNode{t: t}
-	s.FailoverNode, s.addr = harness.NewFailoverNode(t, func(b *broker.Broker) harness.Server {
-		return front.NewServer(front.Config{Broker: b, Logger: zerolog.Nop(), BlockedBuffer: 64 << 10})
-	})
-	return s
-}
 
 func (s *failoverNode) dial() *amqp.Connection {
 	s.t.Helper()

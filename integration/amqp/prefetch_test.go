@@ -107,7 +107,7 @@ func TestPyAMQPPrefetchIsPerConsumer(t *testing.T) {
 			Prefetch int `json:"prefetch_count"`
 			Queue    struct{ Name string }
 		}
-		api(t, shared, "GET", "consumers", "", &listed)
+		shared.API().Get(t, "consumers", &listed)
 		for _, k := range listed {
 			if k.Queue.Name == queues[0] {
 				return k.Prefetch == 4

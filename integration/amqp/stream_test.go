@@ -275,7 +275,7 @@ func TestStreamRetention(t *testing.T) {
 				confirmed(t, ch, "", q, amqp091.Publishing{Body: make([]byte, 1000)})
 			}
 			if tc.policy != "" {
-				api(t, shared, http.MethodPut, "policies/%2F/"+q, `{"pattern":"^`+q+`$","apply-to":"streams","definition":`+tc.policy+`}`, nil)
+				shared.API().Must(t, http.MethodPut, "policies/%2F/"+q, `{"pattern":"^`+q+`$","apply-to":"streams","definition":`+tc.policy+`}`)
 			}
 			until(t, "retention to delete the oldest messages", func() bool { return count(t, ch, q) <= tc.keeps })
 			first := int64(10 - count(t, ch, q))

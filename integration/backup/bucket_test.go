@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -61,7 +62,7 @@ func workloadChecksums(t *testing.T, n *harness.Node) []harness.Checksum {
 
 func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 	t.Parallel()
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	store := s3.Store()
 	args := append(tiered(s3), "--backup-keep", "1", "--cluster-heartbeat", "2s") // the workload does not survive an election
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: args})
@@ -140,7 +141,7 @@ func awaitStatus(t *testing.T, n *harness.Node, what string, ok func(backupStatu
 // listed, and the schedule continues elsewhere, also after an outage of the store.
 func TestScheduleSurvivesFailures(t *testing.T) {
 	t.Parallel()
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1, Args: s3.Args()})
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	victim, survivor := cluster.Nodes[0], cluster.Nodes[1]
@@ -190,7 +191,7 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 		}
 	}
 	shown := metrics + survivor.Output() + expectOutput(t, 0, append([]string{"config", "show"}, s3.Args()...))
-	if strings.Contains(shown, harness.S3SecretKey) || strings.Contains(shown, harness.S3AccessKey) {
+	if strings.Contains(shown, s3server.SecretKey) || strings.Contains(shown, s3server.AccessKey) {
 		t.Error("the log, the metrics or the settings show the credentials")
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -65,7 +64,7 @@ func TestFailedArchiveIsAnIncompleteResponse(t *testing.T) {
 	load := startWorkload(t, b.Addresses)
 	load.reach(t, 50)
 	load.shutdown()
-	resp, err := http.Post("http://guest:guest@"+b.HTTP+"/api/backup/archive", "application/json", strings.NewReader(`{"rate": 4096}`))
+	resp, err := b.API().Open(http.MethodPost, "backup/archive", `{"rate": 4096}`)
 	must(t, err)
 	defer resp.Body.Close()
 	b.Stop()

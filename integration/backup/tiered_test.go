@@ -6,10 +6,11 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 )
 
 // tiered returns the flags of a node that keeps its segments only in the bucket.
-func tiered(s3 *harness.S3) []string {
+func tiered(s3 *s3server.Server) []string {
 	return append(s3.Args(), "--tiered-storage-enabled", "--tiered-storage-local-retention", "0s")
 }
 
@@ -29,7 +30,7 @@ func awaitEvicted(t *testing.T, at harness.Addresses) {
 
 func TestRemoteSegmentsOfAnArchiveAreRestoredToTheBucket(t *testing.T) {
 	t.Parallel()
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	b := harness.Start(t, tiered(s3)...)
 	prepare(t, b.Addresses)
 	load := startWorkload(t, b.Addresses)

@@ -1,15 +1,12 @@
 package cluster
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -70,9 +67,9 @@ func TestManyQueuesAtRest(t *testing.T) {
 	t.Logf("declared in %v", time.Since(begin).Round(time.Millisecond))
 
 	leader := a.leader()
-	before := metric(t, leader, "trivium_wal_syncs_total")
+	before := leader.Metric(t, "trivium_wal_syncs_total")
 	publishMany(t, leader)
-	made := metric(t, leader, "trivium_wal_syncs_total") - before
+	made := leader.Metric(t, "trivium_wal_syncs_total") - before
 	t.Logf("%.0f syncs for %d messages to as many queues", made, restQueues)
 	if made > restQueues/5 {
 		t.Error("fsyncs are not batched across queues")
@@ -142,23 +139,6 @@ func publishMany(t *testing.T, n *harness.Node) {
 			t.Fatalf("message %d is not confirmed: %v", i, err)
 		}
 	}
-}
-
-// metric is a figure of a node.
-func metric(t *testing.T, n *harness.Node, name string) float64 {
-	t.Helper()
-	answer, err := http.Get("http://" + n.HTTP + "/metrics")
-	harness.Must(t, err)
-	defer answer.Body.Close()
-	for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
-		if figure, ok := strings.CutPrefix(lines.Text(), name+" "); ok {
-			value, err := strconv.ParseFloat(figure, 64)
-			harness.Must(t, err)
-			return value
-		}
-	}
-	t.Fatalf("node %d has no metric %s", n.ID, name)
-	return 0
 }
 
 // cpuTime is the processor time that a node has taken (proc(5), fields 14 and 15 of stat,

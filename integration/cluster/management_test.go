@@ -62,7 +62,7 @@ func startWithGroups(t *testing.T, nodes int) *harness.Cluster {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: nodes, Guest: true})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Wait(t, recoveryTimeout, "every node to lead a data group", func() bool {
-		return !slices.ContainsFunc(c.Nodes, func(n *harness.Node) bool { return metric(t, n, "trivium_data_groups_led") != 1 })
+		return !slices.ContainsFunc(c.Nodes, func(n *harness.Node) bool { return n.Metric(t, "trivium_data_groups_led") != 1 })
 	})
 	return c
 }
@@ -120,7 +120,7 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 		if o.Stats.Publish != 3 || o.Depth.Messages != 3 || o.Objects.Connections != 3 || o.Objects.Consumers != 3 || o.Objects.Queues != 4 || o.MissingNodes != nil {
 			t.Errorf("overview on node %d: got %+v, want 3 publishes, messages, connections and consumers, and 4 queues", n.ID, o)
 		}
-		queueSum, unackedSum = queueSum+metric(t, n, "trivium_queues"), unackedSum+metric(t, n, "trivium_queue_messages_unacked")
+		queueSum, unackedSum = queueSum+n.Metric(t, "trivium_queues"), unackedSum+n.Metric(t, "trivium_queue_messages_unacked")
 	}
 	if queueSum != 4 || unackedSum != 3 {
 		t.Errorf("sums of the nodes' metrics: got %v queues and %v unacknowledged messages, want 4 and 3", queueSum, unackedSum)

@@ -367,7 +367,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	}
 	// Wait for the step-down. An earlier publish would have an unknown outcome, which
 	// closes the connection.
-	harness.Wait(t, recoveryTimeout, "node reports not ready", func() bool { return notReady(t, last) })
+	harness.Wait(t, recoveryTimeout, "node reports not ready", func() bool { return notReady(last) })
 	for until := time.Now().Add(recoveryTimeout); ; {
 		err := publish(1)
 		if errors.Is(err, errRefused) {
@@ -396,14 +396,9 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 }
 
 // notReady reports whether the node's readiness check returns 503.
-func notReady(t *testing.T, n *harness.Node) bool {
-	t.Helper()
-	answer, err := http.Get("http://" + n.HTTP + "/health/ready")
-	if err != nil {
-		return false
-	}
-	harness.Must(t, answer.Body.Close())
-	return answer.StatusCode == http.StatusServiceUnavailable
+func notReady(n *harness.Node) bool {
+	resp, _ := n.API().Anonymous().Send(http.MethodGet, "/health/ready", nil) // the node may be down
+	return resp.Status == http.StatusServiceUnavailable
 }
 
 var errRefused = errors.New("refused for now")

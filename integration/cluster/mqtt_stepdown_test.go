@@ -243,7 +243,7 @@ func loseMajority(t *testing.T, c *harness.Cluster) {
 	for _, n := range others {
 		harness.Must(t, n.Pause())
 	}
-	harness.Wait(t, recoveryTimeout, "node reports not ready", func() bool { return notReady(t, leader) })
+	harness.Wait(t, recoveryTimeout, "node reports not ready", func() bool { return notReady(leader) })
 	for _, n := range others {
 		harness.Must(t, n.Continue())
 	}

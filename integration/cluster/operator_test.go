@@ -1,9 +1,7 @@
 package cluster
 
 import (
-	"io"
 	"net"
-	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -56,22 +54,11 @@ func (f *firewall) forward(to, from net.Conn) {
 	}
 }
 
-// scrape returns a node's /metrics page.
-func scrape(t *testing.T, n *harness.Node) string {
-	t.Helper()
-	resp, err := http.Get("http://" + n.HTTP + "/metrics")
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	page, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	return string(page)
-}
-
 // awaitMetrics waits until a node exports all the given samples.
 func awaitMetrics(t *testing.T, n *harness.Node, samples ...string) {
 	t.Helper()
 	for _, sample := range samples {
-		harness.Wait(t, recoveryTimeout, "the metric "+sample, func() bool { return strings.Contains(scrape(t, n), "\n"+sample+"\n") })
+		harness.Wait(t, recoveryTimeout, "the metric "+sample, func() bool { return strings.Contains(n.Metrics(t), "\n"+sample+"\n") })
 	}
 }
 

@@ -103,7 +103,7 @@ func TestGrowToSixNodes(t *testing.T) {
 		t.Fatalf("new queues were placed on %d groups, want 6", len(queues))
 	}
 	const messages, size = 40, 100 << 10
-	appended := func(n *harness.Node) float64 { return metric(t, n, "trivium_wal_appended_bytes_total") }
+	appended := func(n *harness.Node) float64 { return n.Metric(t, "trivium_wal_appended_bytes_total") }
 	var before []float64
 	for _, n := range a.c.Nodes {
 		before = append(before, appended(n))

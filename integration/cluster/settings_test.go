@@ -25,7 +25,7 @@ func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 	}
 	wantMismatches := func(n *harness.Node, want float64) {
 		t.Helper()
-		harness.Wait(t, recoveryTimeout, "the metric counts the mismatches", func() bool { return metric(t, n, "trivium_cluster_settings_mismatches") == want })
+		harness.Wait(t, recoveryTimeout, "the metric counts the mismatches", func() bool { return n.Metric(t, "trivium_cluster_settings_mismatches") == want })
 	}
 	wantMismatches(odd, 3) // it runs with the cluster's heartbeat
 	wantMismatches(first, 0)

@@ -129,7 +129,7 @@ func TestFailedNodeDoesNotDelayPublishes(t *testing.T) {
 				p.publish()
 			}
 			harness.Wait(t, recoveryTimeout, "the dropped messages are counted", func() bool {
-				return metric(t, from, `trivium_messages_discarded_total{reason="node_unreachable"}`) == float64(len(publishers))
+				return from.Metric(t, `trivium_messages_discarded_total{reason="node_unreachable"}`) == float64(len(publishers))
 			})
 			if !queueExists(t, from, last.queue) {
 				t.Error("the publishes waited until the exclusive queues were deleted")
@@ -208,7 +208,7 @@ func TestCutLinkIsRelayed(t *testing.T) {
 	publishUntil := func(relayed float64) {
 		t.Helper()
 		harness.Wait(t, recoveryTimeout, fmt.Sprintf("node 1 relays to %v peers", relayed), func() bool {
-			reached := metric(t, from, "trivium_cluster_relayed_peers") == relayed
+			reached := from.Metric(t, "trivium_cluster_relayed_peers") == relayed
 			var confirms []*amqp.DeferredConfirmation
 			for i := range 20 {
 				confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: fmt.Append(nil, sent+i)})

@@ -33,9 +33,9 @@ type routeTest struct {
 }
 
 // expectRoute compares the result of a route test with want, in which X stands for name.
-func expectRoute(t *testing.T, c client, query, name, want string) {
+func expectRoute(t *testing.T, c harness.API, query, name, want string) {
 	t.Helper()
-	got := fmt.Sprint(get[routeTest](t, c, "route-test/%2F?"+strings.ReplaceAll(query, "X", name)))
+	got := fmt.Sprint(harness.Get[routeTest](t, c, "route-test/%2F?"+strings.ReplaceAll(query, "X", name)))
 	got = strings.ReplaceAll(got, name, "X")
 	if got != want {
 		t.Errorf("route test of %s:\n got %s\nwant %s", query, got, want)
@@ -45,10 +45,10 @@ func expectRoute(t *testing.T, c client, query, name, want string) {
 type clientEvent struct{ Event, Reason, Protocol, User, Node string }
 
 // awaitEvent waits until the events that query selects include one whose reason contains a text.
-func awaitEvent(t *testing.T, c client, query, protocol, kind, reason string) {
+func awaitEvent(t *testing.T, c harness.API, query, protocol, kind, reason string) {
 	t.Helper()
 	harness.Wait(t, harness.Timeout, fmt.Sprintf("a %s event %s with the reason %q for %s", protocol, kind, reason, query), func() bool {
-		return slices.ContainsFunc(get[[]clientEvent](t, c, "client-events?"+query), func(e clientEvent) bool {
+		return slices.ContainsFunc(harness.Get[[]clientEvent](t, c, "client-events?"+query), func(e clientEvent) bool {
 			return e.Protocol == protocol && e.Event == kind && strings.Contains(e.Reason, reason)
 		})
 	})
@@ -73,11 +73,11 @@ func TestRouteTestFollowsBindingsAndPublishesNothing(t *testing.T) {
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-q", x, "{[] [{queue X-q name}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-missing", x, "{[] [] []}")
 	trivium(t, 0, "route test k -H n=1 --exchange "+x, x+"-q", "exchange_log")
-	guest().expect(t, http.StatusNotFound, "GET", "route-test/%2F?exchange=missing", "")
-	guest().expect(t, http.StatusBadRequest, "GET", "route-test/%2F?mqtt_topic=a/%23", "")
-	guest().expect(t, http.StatusNotFound, "GET", "queues/%2F/"+x+"-missing", "")
+	guest().Expect(t, http.StatusNotFound, "GET", "route-test/%2F?exchange=missing", "")
+	guest().Expect(t, http.StatusBadRequest, "GET", "route-test/%2F?mqtt_topic=a/%23", "")
+	guest().Expect(t, http.StatusNotFound, "GET", "queues/%2F/"+x+"-missing", "")
 	for _, topic := range []string{"-q", "-t", ".log"} {
-		if got := get[struct{ Messages int }](t, guest(), "topics/%2F/"+x+topic); got.Messages != 0 {
+		if got := harness.Get[struct{ Messages int }](t, guest(), "topics/%2F/"+x+topic); got.Messages != 0 {
 			t.Errorf("messages in %s: got %d, want 0", x+topic, got.Messages)
 		}
 	}
@@ -144,8 +144,8 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	if err := kafka("wrong").Ping(ctx); err == nil {
 		t.Fatal("Kafka login with a wrong password: got success, want a refusal")
 	}
-	guest().expect(t, http.StatusCreated, "PUT", "topics/%2F/"+id, "")
-	guest().expect(t, http.StatusNoContent, "PUT", "permissions/%2F/"+user, `{"configure":".*","write":"^$","read":"^$"}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+id, "")
+	guest().Expect(t, http.StatusNoContent, "PUT", "permissions/%2F/"+user, `{"configure":".*","write":"^$","read":"^$"}`)
 	producer := kafka("secret")
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: id}).FirstErr(); err == nil {
 		t.Fatal("produce without permission: got success, want a refusal")
@@ -163,7 +163,7 @@ func TestClientEventsOfAllProtocols(t *testing.T) {
 	trivium(t, 0, "connection events "+id, "subscribe_refused", user)
 	stranger, _ := addUser(t, ".*")
 	for _, query := range []string{query, "user=" + user, "search=" + id} {
-		if got := get[[]clientEvent](t, stranger, "client-events?"+query); len(got) > 0 {
+		if got := harness.Get[[]clientEvent](t, stranger, "client-events?"+query); len(got) > 0 {
 			t.Errorf("events that another user sees for %s: got %v, want none", query, got)
 		}
 	}
@@ -191,7 +191,7 @@ func TestQueueHistoryAndDescription(t *testing.T) {
 	if out := harness.ExpectOutput(t, 0, publish); out != "" {
 		t.Errorf("publish to an existing queue: got the output %q, want none", out)
 	}
-	points := get[[]struct {
+	points := harness.Get[[]struct {
 		Ready int `json:"messages_ready"`
 	}](t, guest(), "queues/%2F/"+queue+"/history")
 	if len(points) == 0 || points[len(points)-1].Ready != 2 {
@@ -217,7 +217,7 @@ func TestTopicAlter(t *testing.T) {
 	trivium(t, 1, "topic alter "+topic+" --partitions 4 --config missing=1", "unknown topic setting")
 	check := func(want string) {
 		t.Helper()
-		if got := guest().expect(t, http.StatusOK, "GET", "topics/%2F/"+topic+"?columns=compacted,partitions,retention_ms", ""); strings.TrimSpace(got) != want {
+		if got := guest().Expect(t, http.StatusOK, "GET", "topics/%2F/"+topic+"?columns=compacted,partitions,retention_ms", ""); strings.TrimSpace(got) != want {
 			t.Errorf("topic: got %s, want %s", got, want)
 		}
 	}
@@ -225,5 +225,5 @@ func TestTopicAlter(t *testing.T) {
 	trivium(t, 0, "topic alter "+topic+" --delete-config cleanup.policy")
 	check(`{"compacted":false,"partitions":3,"retention_ms":3600000}`)
 	stranger, _ := addUser(t, "^$")
-	stranger.expect(t, http.StatusUnauthorized, "PUT", "topics/%2F/"+topic+"/config", `{"config":{"retention.ms":1}}`)
+	stranger.Expect(t, http.StatusUnauthorized, "PUT", "topics/%2F/"+topic+"/config", `{"config":{"retention.ms":1}}`)
 }

@@ -56,7 +56,7 @@ func TestBrowseDoesNotConsume(t *testing.T) {
 
 	var page browsePage
 	harness.Wait(t, harness.Timeout, "the first message is settled", func() bool {
-		page = get[browsePage](t, guest(), "logs/%2F/"+queue+"/messages?truncate=2")
+		page = harness.Get[browsePage](t, guest(), "logs/%2F/"+queue+"/messages?truncate=2")
 		return *page.Messages[0].Settled
 	})
 	var got []string
@@ -74,7 +74,7 @@ func TestBrowseDoesNotConsume(t *testing.T) {
 func TestBrowsePositions(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("positions")
-	guest().expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{"partitions":3}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{"partitions":3}`)
 	start := time.Now().Add(-time.Minute).Truncate(time.Second).UTC()
 	var records []*kgo.Record
 	for i := range 10 { // compressed batches in partitions 0 and 1; partition 2 stays empty
@@ -95,24 +95,24 @@ func TestBrowsePositions(t *testing.T) {
 		"from=99":            "",
 		"count=2&from=" + start.Add(5*time.Second).Format(time.RFC3339): "5 6",
 	} {
-		if got := get[browsePage](t, guest(), path+query).payloads(); got != want {
+		if got := harness.Get[browsePage](t, guest(), path+query).payloads(); got != want {
 			t.Errorf("%s: got %q, want %q", query, got, want)
 		}
 	}
 	for _, query := range []string{"count=0", "count=501", "from=soon", "partition=3", "cursor=x", "truncate=-1", "kind=other"} {
-		guest().expect(t, http.StatusBadRequest, "GET", path+query, "")
+		guest().Expect(t, http.StatusBadRequest, "GET", path+query, "")
 	}
-	guest().expect(t, http.StatusNotFound, "GET", path+"cursor=7:0", "")
+	guest().Expect(t, http.StatusNotFound, "GET", path+"cursor=7:0", "")
 
-	page := get[browsePage](t, guest(), path+"from=start&count=3")
+	page := harness.Get[browsePage](t, guest(), path+"from=start&count=3")
 	for _, want := range []string{"3 4 5", "6 7 8", "9", ""} {
-		page = get[browsePage](t, guest(), path+"count=3&cursor="+page.Cursor)
+		page = harness.Get[browsePage](t, guest(), path+"count=3&cursor="+page.Cursor)
 		if page.payloads() != want {
 			t.Fatalf("next page: got %q, want %q", page.payloads(), want)
 		}
 	}
 	harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: 2, Value: []byte("new")}).FirstErr())
-	if got := get[browsePage](t, guest(), path+"cursor="+page.Cursor).payloads(); got != "new" {
+	if got := harness.Get[browsePage](t, guest(), path+"cursor="+page.Cursor).payloads(); got != "new" {
 		t.Errorf("tail: got %q, want the new message", got)
 	}
 }
@@ -126,8 +126,8 @@ func TestBrowseBoundsResponseSize(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte(strings.Repeat("x", 3<<20))})
 	}
 	path := "logs/%2F/" + queue + "/messages?truncate=8000000"
-	first := get[browsePage](t, guest(), path+"&from=start")
-	second := get[browsePage](t, guest(), path+"&cursor="+first.Cursor)
+	first := harness.Get[browsePage](t, guest(), path+"&from=start")
+	second := harness.Get[browsePage](t, guest(), path+"&cursor="+first.Cursor)
 	if len(first.Messages) != 3 || len(second.Messages) != 2 {
 		t.Errorf("page sizes: got %d and %d, want 3 and 2", len(first.Messages), len(second.Messages))
 	}
@@ -148,27 +148,27 @@ func TestBrowseAndSearchNeedReadPermission(t *testing.T) {
 	harness.WaitToken(t, shared.DialMQTT(t, theirs, persistent).Subscribe("$share/"+theirs+"/"+filter, 1, nil))
 	user, _ := addUser(t, `^(\$share/)?`+mine)
 	monitor := harness.Name("monitor")
-	guest().expect(t, http.StatusCreated, "PUT", "users/"+monitor, `{"password":"secret","tags":"monitoring"}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "users/"+monitor, `{"password":"secret","tags":"monitoring"}`)
 
 	for _, action := range []string{"/messages", "/search"} {
 		for name, want := range map[string]int{mine: 200, theirs: 401, share: 401, filter: 401, mine + "-exclusive": 400, mine + "-missing": 404} {
-			user.expect(t, want, "GET", "logs/%2F/"+url.PathEscape(name)+action, "")
+			user.Expect(t, want, "GET", "logs/%2F/"+url.PathEscape(name)+action, "")
 		}
-		guest().expect(t, http.StatusOK, "GET", "logs/%2F/"+url.PathEscape(filter)+action, "")
-		basic(shared.HTTP, monitor, "secret").expect(t, http.StatusUnauthorized, "GET", "logs/%2F/"+mine+action, "")
+		guest().Expect(t, http.StatusOK, "GET", "logs/%2F/"+url.PathEscape(filter)+action, "")
+		basic(shared.HTTP, monitor, "secret").Expect(t, http.StatusUnauthorized, "GET", "logs/%2F/"+mine+action, "")
 	}
-	basic(shared.HTTP, monitor, "secret").expect(t, http.StatusOK, "GET", "logs/%2F/"+mine, "")
+	basic(shared.HTTP, monitor, "secret").Expect(t, http.StatusOK, "GET", "logs/%2F/"+mine, "")
 }
 
 func persistent(o *mqtt.ClientOptions) { o.SetCleanSession(false) }
 
 // logGroups summarizes the groups of a log as c sees them.
-func logGroups(t *testing.T, c client, name string) string {
+func logGroups(t *testing.T, c harness.API, name string) string {
 	type consumer struct {
 		Protocol string
 		Unacked  int `json:"messages_unacknowledged"`
 	}
-	log := get[struct {
+	log := harness.Get[struct {
 		Groups []struct {
 			Kind      string
 			Lag       int
@@ -178,7 +178,7 @@ func logGroups(t *testing.T, c client, name string) string {
 	return fmt.Sprint(log.Groups)
 }
 
-func awaitGroups(t *testing.T, c client, name, want string) {
+func awaitGroups(t *testing.T, c harness.API, name, want string) {
 	t.Helper()
 	defer func() {
 		if t.Failed() {
@@ -211,17 +211,17 @@ func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 	awaitGroups(t, guest(), queue, "[{queue 5 [{amqp 2} {mqtt 3}]} {kafka 4 [{kafka 0}]}]")
 	stranger, _ := addUser(t, "^other$")
 	awaitGroups(t, stranger, queue, "[{queue 5 []}]")
-	stranger.expect(t, http.StatusNotFound, "GET", "kafka-groups/%2F/"+queue, "")
-	if got, want := guest().expect(t, http.StatusOK, "GET", "kafka-groups?columns=members,lag&name="+queue, ""), `[{"lag":4,"members":1}]`; got != want {
+	stranger.Expect(t, http.StatusNotFound, "GET", "kafka-groups/%2F/"+queue, "")
+	if got, want := guest().Expect(t, http.StatusOK, "GET", "kafka-groups?columns=members,lag&name="+queue, ""), `[{"lag":4,"members":1}]`; got != want {
 		t.Errorf("Kafka groups: got %s, want %s", got, want)
 	}
 
 	rewind, body := "groups/%2F/"+queue+"/rewind", `{"to":"end","kind":"kafka","topic":"`+queue+`"}`
-	guest().expect(t, http.StatusBadRequest, "POST", rewind, body) // the group has a member
+	guest().Expect(t, http.StatusBadRequest, "POST", rewind, body) // the group has a member
 	member.Close()
 	awaitGroups(t, guest(), queue, "[{queue 5 [{amqp 2} {mqtt 3}]} {kafka 4 []}]")
-	guest().expect(t, http.StatusNotFound, "POST", rewind, `{"to":"end","kind":"kafka","topic":"other"}`)
-	guest().expect(t, http.StatusNoContent, "POST", rewind, body)
+	guest().Expect(t, http.StatusNotFound, "POST", rewind, `{"to":"end","kind":"kafka","topic":"other"}`)
+	guest().Expect(t, http.StatusNoContent, "POST", rewind, body)
 	awaitGroups(t, guest(), queue, "[{queue 5 [{amqp 2} {mqtt 3}]} {kafka 0 []}]")
 }
 
@@ -247,7 +247,7 @@ func TestLogShowsStreamAndShareConsumers(t *testing.T) {
 
 	awaitGroups(t, guest(), stream, "[{replay 2 [{amqp 0}]}]")
 	awaitGroups(t, guest(), queue, "[{queue 1 [{kafka 1}]}]")
-	if page := get[browsePage](t, guest(), "logs/%2F/"+stream+"/messages"); page.Messages[0].Settled != nil {
+	if page := harness.Get[browsePage](t, guest(), "logs/%2F/"+stream+"/messages"); page.Messages[0].Settled != nil {
 		t.Error("a stream's message has a settled state, want none")
 	}
 }

@@ -21,23 +21,23 @@ func TestMQTTSessions(t *testing.T) {
 
 	list := "mqtt/sessions?columns=connected,subscriptions,messages_ready&name=" + id
 	harness.Wait(t, harness.Timeout, "the session is offline with one message", func() bool {
-		return guest().expect(t, http.StatusOK, "GET", list, "") == `[{"connected":false,"messages_ready":1,"subscriptions":1}]`
+		return guest().Expect(t, http.StatusOK, "GET", list, "") == `[{"connected":false,"messages_ready":1,"subscriptions":1}]`
 	})
 	stranger, _ := addUser(t, ".*")
-	if got := stranger.expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
+	if got := stranger.Expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
 		t.Errorf("another user's list: got %s, want none", got)
 	}
 	session := "mqtt/sessions/%2F/" + id
-	stranger.expect(t, http.StatusNotFound, "GET", session, "")
-	stranger.expect(t, http.StatusNotFound, "DELETE", session, "")
+	stranger.Expect(t, http.StatusNotFound, "GET", session, "")
+	stranger.Expect(t, http.StatusNotFound, "DELETE", session, "")
 
 	device = shared.DialMQTT(t, id, persistent)
-	if got := get[[]struct{}](t, guest(), "connections?search="+id); len(got) != 1 {
+	if got := harness.Get[[]struct{}](t, guest(), "connections?search="+id); len(got) != 1 {
 		t.Errorf("search of connections by client ID: got %d, want 1", len(got))
 	}
-	guest().expect(t, http.StatusNoContent, "DELETE", session, "")
+	guest().Expect(t, http.StatusNoContent, "DELETE", session, "")
 	harness.Wait(t, harness.Timeout, "the client is disconnected", func() bool { return !device.IsConnectionOpen() })
-	guest().expect(t, http.StatusNotFound, "GET", session, "")
+	guest().Expect(t, http.StatusNotFound, "GET", session, "")
 }
 
 // A session's filters may name its device, which other users must not learn.
@@ -49,13 +49,13 @@ func TestListingsHideTheSubscriptionsOfSessions(t *testing.T) {
 	device := shared.DialMQTT(t, id, persistent, func(o *mqtt.ClientOptions) { o.SetUsername(name).SetPassword("secret") })
 	harness.WaitToken(t, device.Subscribe(id+"/#", 1, nil))
 
-	for _, c := range []client{owner, guest()} {
-		if got := c.expect(t, http.StatusOK, "GET", "mqtt/sessions/%2F/"+id, ""); !strings.Contains(got, id+"/#") {
+	for _, c := range []harness.API{owner, guest()} {
+		if got := c.Expect(t, http.StatusOK, "GET", "mqtt/sessions/%2F/"+id, ""); !strings.Contains(got, id+"/#") {
 			t.Errorf("the session as its owner or an administrator sees it: got %s, want its filter", got)
 		}
 	}
 	for _, list := range []string{"groups", "topics", "queues", "consumers", "mqtt/sessions"} {
-		if got := stranger.expect(t, http.StatusOK, "GET", list, ""); strings.Contains(got, id) {
+		if got := stranger.Expect(t, http.StatusOK, "GET", list, ""); strings.Contains(got, id) {
 			t.Errorf("%s that another user sees: got %s, want none with %s", list, got, id)
 		}
 	}
@@ -69,24 +69,24 @@ func TestRetainedMessages(t *testing.T) {
 		harness.WaitToken(t, publisher.Publish(root+"/"+name, 1, true, name))
 	}
 	path := "mqtt/retained/%2F?filter=" + url.QueryEscape(root+"/#")
-	check := func(c client, query, want string, more bool) {
+	check := func(c harness.API, query, want string, more bool) {
 		t.Helper()
-		if page := get[browsePage](t, c, path+query); page.payloads() != want || page.More != more {
+		if page := harness.Get[browsePage](t, c, path+query); page.payloads() != want || page.More != more {
 			t.Errorf("retained messages%s: got %q, more=%v; want %q, more=%v", query, page.payloads(), page.More, want, more)
 		}
 	}
 	check(guest(), "&count=2", "a b", true)
 	check(guest(), "&count=2&after="+root+"/b", "c", false)
-	guest().expect(t, http.StatusBadRequest, "GET", "mqtt/retained/%2F?filter=a%23b", "")
+	guest().Expect(t, http.StatusBadRequest, "GET", "mqtt/retained/%2F?filter=a%23b", "")
 
 	stranger, _ := addUser(t, "^other$")
-	stranger.expect(t, http.StatusUnauthorized, "GET", path, "")
+	stranger.Expect(t, http.StatusUnauthorized, "GET", path, "")
 	limited, name := addUser(t, ".*")
-	guest().expect(t, http.StatusCreated, "PUT", "topic-permissions/%2F/"+name, `{"exchange":"amq.topic","write":"^$","read":"\\.b$"}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topic-permissions/%2F/"+name, `{"exchange":"amq.topic","write":"^$","read":"\\.b$"}`)
 	check(limited, "&count=1", "b", false)
 
 	retained := "mqtt/retained/%2F/" + url.PathEscape(root+"/b")
-	limited.expect(t, http.StatusUnauthorized, "DELETE", retained, "")
-	guest().expect(t, http.StatusNoContent, "DELETE", retained, "")
+	limited.Expect(t, http.StatusUnauthorized, "DELETE", retained, "")
+	guest().Expect(t, http.StatusNoContent, "DELETE", retained, "")
 	check(guest(), "", "a c", false)
 }

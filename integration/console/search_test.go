@@ -36,10 +36,10 @@ func searchPath(name, query string) string {
 }
 
 // searchAll follows the cursor of a search to its end, and adds up the responses.
-func searchAll(t testing.TB, c client, name, query string) (all searchPage) {
+func searchAll(t testing.TB, c harness.API, name, query string) (all searchPage) {
 	t.Helper()
 	for {
-		page := get[searchPage](t, c, searchPath(name, query+"&cursor="+all.Cursor))
+		page := harness.Get[searchPage](t, c, searchPath(name, query+"&cursor="+all.Cursor))
 		if page.Position < all.Position || page.Position > page.Total || page.Cursor == "" && page.Position != page.Total {
 			t.Errorf("%s: position %d of %d with cursor %q, after position %d", query, page.Position, page.Total, page.Cursor, all.Position)
 		}
@@ -97,7 +97,7 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 		t.Errorf("a match at the end of a truncated payload: got %+v, want 3 of 22 bytes", m)
 	}
 	for _, query := range []string{"count=0", "since=soon", "cursor=x", "cursor=1:0:0", "cursor=0:-1:0", "field=a..b", "header==1", "text=%FF"} {
-		guest().expect(t, http.StatusBadRequest, "GET", searchPath(queue, query), "")
+		guest().Expect(t, http.StatusBadRequest, "GET", searchPath(queue, query), "")
 	}
 
 	out, code := harness.Command(t, harness.Timeout, "queue", "search", queue, "A-", "--header", "message-id", "--since", "1h", "-o", "json", "--url", "http://"+shared.HTTP)
@@ -142,7 +142,7 @@ func TestSearchReportsDeliveryStates(t *testing.T) {
 func TestSearchCoversPartitionsAndTimeRanges(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("times")
-	guest().expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{"partitions":3}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{"partitions":3}`)
 	start := time.Now().Add(-time.Minute).Truncate(time.Second).UTC()
 	at := func(second int) time.Time { return start.Add(time.Duration(second) * time.Second) }
 	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -160,9 +160,9 @@ func TestSearchCoversPartitionsAndTimeRanges(t *testing.T) {
 	}
 
 	// A search does not follow a partition that grows.
-	first := get[searchPage](t, guest(), searchPath(topic, "count=1"))
+	first := harness.Get[searchPage](t, guest(), searchPath(topic, "count=1"))
 	produce(t, producer, &kgo.Record{Topic: topic})
-	if got, want := get[searchPage](t, guest(), searchPath(topic, "cursor="+first.Cursor)).places(), "0:1 0:2 0:3 0:4 2:0 2:1"; got != want {
+	if got, want := harness.Get[searchPage](t, guest(), searchPath(topic, "cursor="+first.Cursor)).places(), "0:1 0:2 0:3 0:4 2:0 2:1"; got != want {
 		t.Errorf("resumed search: got %q, want %q", got, want)
 	}
 }
@@ -170,7 +170,7 @@ func TestSearchCoversPartitionsAndTimeRanges(t *testing.T) {
 func TestSearchFindsOnlyCommittedRecords(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("committed")
-	guest().expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
 	producer := shared.DialKafka(t, kgo.TransactionalID(topic))
 	begin := func(value string) {
 		harness.Must(t, producer.BeginTransaction())
@@ -191,7 +191,7 @@ func TestSearchBoundsWorkOnCompressedRecords(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	topic := harness.Name("compressed")
-	guest().expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
+	guest().Expect(t, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
 	producer := shared.DialKafka(t, kgo.ProducerBatchCompression(kgo.ZstdCompression()))
 	value := []byte(strings.Repeat("a", 900<<10))
 	records := make([]*kgo.Record, 400)
@@ -200,13 +200,13 @@ func TestSearchBoundsWorkOnCompressedRecords(t *testing.T) {
 	}
 	produce(t, producer, append(records, &kgo.Record{Topic: topic, Value: []byte("needle")})...)
 
-	if page := get[searchPage](t, guest(), searchPath(topic, "text=needle")); page.Cursor == "" || page.Scanned == 0 || page.ScannedBytes > 330<<20 {
+	if page := harness.Get[searchPage](t, guest(), searchPath(topic, "text=needle")); page.Cursor == "" || page.Scanned == 0 || page.ScannedBytes > 330<<20 {
 		t.Errorf("first response: got %d bytes and cursor %q, want at most 330 MiB and a cursor", page.ScannedBytes, page.Cursor)
 	}
 	if found := searchAll(t, guest(), topic, "text=needle"); found.places() != "0:400" || found.Scanned != 401 {
 		t.Errorf("got %q after %d records, want 0:400 after 401", found.places(), found.Scanned)
 	}
-	if page := get[searchPage](t, guest(), searchPath(topic, "truncate=8000000")); len(page.Messages) > 7 {
+	if page := harness.Get[searchPage](t, guest(), searchPath(topic, "truncate=8000000")); len(page.Messages) > 7 {
 		t.Errorf("got %d matches of 900 KiB in one response, want at most 7", len(page.Messages))
 	}
 }
@@ -216,7 +216,7 @@ func TestSearchWorksOnEveryNode(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 	first := c.Nodes[0]
-	basic(first.HTTP, "guest", "guest").expect(t, http.StatusCreated, "PUT", "topics/%2F/spread", `{"partitions":3,"placement":"spread"}`)
+	basic(first.HTTP, "guest", "guest").Expect(t, http.StatusCreated, "PUT", "topics/%2F/spread", `{"partitions":3,"placement":"spread"}`)
 	producer := first.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	for partition := range int32(3) {
 		produce(t, producer, &kgo.Record{Topic: "spread", Partition: partition}, &kgo.Record{Topic: "spread", Partition: partition, Value: []byte("needle")})
@@ -224,8 +224,8 @@ func TestSearchWorksOnEveryNode(t *testing.T) {
 	var page searchPage
 	for i, n := range c.Nodes { // each continues at the cursor of the one before
 		node := basic(n.HTTP, "guest", "guest")
-		harness.Wait(t, harness.Timeout, "the node knows the topic", func() bool { return node.status(t, "GET", searchPath("spread", "")) == http.StatusOK })
-		page = get[searchPage](t, node, searchPath("spread", "text=needle&count=1&cursor="+page.Cursor))
+		harness.Wait(t, harness.Timeout, "the node knows the topic", func() bool { return node.Status(t, "GET", searchPath("spread", "")) == http.StatusOK })
+		page = harness.Get[searchPage](t, node, searchPath("spread", "text=needle&count=1&cursor="+page.Cursor))
 		if want := fmt.Sprintf("%d:1", i); page.places() != want {
 			t.Errorf("node %d: got %q, want %q", n.ID, page.places(), want)
 		}
@@ -241,19 +241,19 @@ func TestAllowedReportsOwnPermissions(t *testing.T) {
 		`["/","read","queue","` + mine + `"]`, `["/","configure","vhost",""]`, `["/","write","exchange","amq.default"]`,
 		`["/","write","mqtt","a/b"]`, `["missing","read","queue","` + mine + `"]`,
 	}}
-	for want, c := range map[string]client{"[true,true,true,true,false]": guest(), "[true,true,false,false,false]": user, "[false,false,false,false,false]": nobody} {
-		if got := c.expect(t, http.StatusOK, "GET", "allowed?"+query.Encode(), ""); got != want {
+	for want, c := range map[string]harness.API{"[true,true,true,true,false]": guest(), "[true,true,false,false,false]": user, "[false,false,false,false,false]": nobody} {
+		if got := c.Expect(t, http.StatusOK, "GET", "allowed?"+query.Encode(), ""); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	user.expect(t, http.StatusBadRequest, "GET", "allowed?check=read", "")
+	user.Expect(t, http.StatusBadRequest, "GET", "allowed?check=read", "")
 }
 
 // BenchmarkSearch searches a million messages of 200 bytes through the HTTP API.
 func BenchmarkSearch(b *testing.B) {
 	const messages = 1_000_000
 	topic := harness.Name("million")
-	guest().expect(b, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
+	guest().Expect(b, http.StatusCreated, "PUT", "topics/%2F/"+topic, `{}`)
 	producer := shared.DialKafka(b, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(16<<10))
 	records := make([]*kgo.Record, 10_000)
 	for n := 0; n < messages; n += len(records) {

@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -97,21 +95,10 @@ func produceUntilFlushed(t *testing.T, b *harness.Broker, topic string) (count i
 	}
 }
 
-// metrics returns the node's /metrics page.
-func metrics(t *testing.T, b *harness.Broker) string {
-	t.Helper()
-	resp, err := http.Get("http://" + b.HTTP + "/metrics")
-	must(t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	must(t, err)
-	return string(body)
-}
-
 // expectMetrics checks for metric lines with the given prefixes.
 func expectMetrics(t *testing.T, b *harness.Broker, lines ...string) {
 	t.Helper()
-	text := metrics(t, b)
+	text := b.Metrics(t)
 	for _, line := range lines {
 		if !strings.Contains(text, "\n"+line) {
 			t.Errorf("the metrics lack %s", line)

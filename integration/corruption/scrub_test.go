@@ -20,7 +20,7 @@ func TestScrub(t *testing.T) {
 	produceUntilFlushed(t, b, "log")
 	const pass = `trivium_log_scrub_passes_total{data_group="1"} `
 	harness.Wait(t, harness.Timeout, "a pass", func() bool {
-		text := metrics(t, b)
+		text := b.Metrics(t)
 		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{data_group="1"} 0`)
 	})
 	expectMetrics(t, b, `trivium_log_scrub_corrupt_segments{data_group="1"} 0`)
@@ -34,8 +34,8 @@ func TestScrub(t *testing.T) {
 
 	b.Run()
 	harness.Wait(t, harness.Timeout, "corruption to be detected", func() bool {
-		return strings.Contains(metrics(t, b), `trivium_log_scrub_corrupt_segments{data_group="1"} 1`) &&
-			strings.Contains(metrics(t, b), `trivium_log_corrupt_records{first="40"`)
+		return strings.Contains(b.Metrics(t), `trivium_log_scrub_corrupt_segments{data_group="1"} 1`) &&
+			strings.Contains(b.Metrics(t), `trivium_log_corrupt_records{first="40"`)
 	})
 	expectMetrics(t, b, `trivium_log_corrupt_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
 		`trivium_log_corrupt_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`)

@@ -3,7 +3,6 @@ package deploy
 import (
 	"crypto/tls"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"net/http"
@@ -187,23 +186,17 @@ config:
 	serve(t, env, argv...)
 
 	ports := r.broker().ports()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: r.authority.Trust(), DisableKeepAlives: true}}
+	transport := &http.Transport{TLSClientConfig: r.authority.Trust(), DisableKeepAlives: true}
 	// await returns the page once it has status 200 and contains want.
 	await := func(scheme, port, path string, login map[string]keyRef, want string) (page string) {
-		url := fmt.Sprintf("%s://127.0.0.1:%d%s", strings.ToLower(scheme), ports[port], path)
-		harness.Wait(t, time.Minute, url+" has "+want, func() bool {
-			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
-			harness.Must(t, err)
-			if login != nil {
-				req.SetBasicAuth(r.secret(login["username"]), r.secret(login["password"]))
-			}
-			resp, err := client.Do(req)
-			harness.Must(t, err)
-			defer resp.Body.Close()
-			body, err := io.ReadAll(resp.Body)
-			harness.Must(t, err)
-			page = string(body)
-			return resp.StatusCode == http.StatusOK && strings.Contains(page, want)
+		api := harness.API{URL: fmt.Sprintf("%s://127.0.0.1:%d", strings.ToLower(scheme), ports[port]), Transport: transport}
+		if login != nil {
+			api = api.As(r.secret(login["username"]), r.secret(login["password"]))
+		}
+		harness.Wait(t, time.Minute, api.URL+path+" has "+want, func() bool {
+			var status int
+			status, page = api.Call(t, http.MethodGet, path, nil)
+			return status == http.StatusOK && strings.Contains(page, want)
 		})
 		return page
 	}

@@ -1,8 +1,6 @@
 package differential
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -210,25 +208,16 @@ func (c *client) noteRequeued(deliveries ...delivery) {
 func (c *client) setPolicy(kind string, definition amqp.Table) (string, error) {
 	c.policies[kind] = definition
 	c.hadTTLPolicy = c.hadTTLPolicy || definition["message-ttl"] != nil
-	method, body := http.MethodDelete, new(bytes.Buffer)
+	method := http.MethodDelete
+	var policy any
 	if definition != nil {
 		method = http.MethodPut
-		policy := map[string]any{"pattern": "^" + c.prefix + workQueue, "apply-to": "queues", "definition": definition}
-		if err := json.NewEncoder(body).Encode(policy); err != nil {
-			return "", err
-		}
+		policy = map[string]any{"pattern": "^" + c.prefix + workQueue, "apply-to": "queues", "definition": definition}
 	}
-	req, err := http.NewRequest(method, "http://"+c.at.HTTP+"/api/"+kind+"/%2F/"+c.prefix+"policy", body)
-	if err != nil {
-		return "", err
-	}
-	req.SetBasicAuth("guest", "guest")
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := (&http.Client{Timeout: sequenceTimeout}).Do(req)
-	if err != nil {
-		return "", err
-	}
-	return resp.Status, resp.Body.Close()
+	api := c.at.API()
+	api.Timeout = sequenceTimeout
+	resp, err := api.Send(method, kind+"/%2F/"+c.prefix+"policy", policy)
+	return http.StatusText(resp.Status), err
 }
 
 // describe formats a delivery without the wall-clock times in x-death.

@@ -42,8 +42,8 @@ func TestMandatoryMessageIsReturnedAndLoggedBeforeItsConfirm(t *testing.T) {
 		}
 		<-returns
 	}
-	response := a.must("POST", "exchanges/%2F/"+x+"/publish", object{"routing_key": "k", "payload": "", "payload_encoding": "string", "properties": object{}})
-	if _, total := a.ends(x + ".log"); !strings.Contains(string(response), "false") || total != 21 {
+	response := a.Must(t, "POST", "exchanges/%2F/"+x+"/publish", object{"routing_key": "k", "payload": "", "payload_encoding": "string", "properties": object{}})
+	if _, total := a.ends(x + ".log"); !strings.Contains(response, "false") || total != 21 {
 		t.Fatalf("HTTP publish: got %s and %d records, want unrouted and 21", response, total)
 	}
 }
@@ -53,7 +53,7 @@ func TestAlternateAndBoundExchangesAreLoggedOnce(t *testing.T) {
 	bound := a.logged("fanout", nil)
 	alternate := a.logged("fanout", nil)
 	x := a.logged("direct", object{"alternate-exchange": alternate})
-	a.must("PUT", logPath(bound), object{"topic": x + ".log"})
+	a.Must(t, "PUT", logPath(bound), object{"topic": x + ".log"})
 	harness.Must(t, ch.ExchangeBind(bound, "", alternate, false, nil))
 	harness.Must(t, ch.QueueBind(alternate+".log", "", bound, false, nil))
 	queue := boundQueue(t, ch, bound, "", nil)
@@ -93,9 +93,9 @@ func TestDelayedMessageIsLoggedOnceAtPublish(t *testing.T) {
 func TestMQTTPublishIsLoggedWithinTheUsersTopicPermissions(t *testing.T) {
 	a := guest(t, shared)
 	user := a.addUser(".*", ".*", ".*")
-	a.must("PUT", "topic-permissions/%2F/"+user.user, object{"exchange": "amq.topic", "write": ".*", "read": `^(open\.|\$SYS)`})
-	user.must("PUT", logPath("amq.topic"), nil)
-	defer a.must("DELETE", "topics/%2F/amq.topic.log", nil)
+	a.Must(t, "PUT", "topic-permissions/%2F/"+user.User, object{"exchange": "amq.topic", "write": ".*", "read": `^(open\.|\$SYS)`})
+	user.Must(t, "PUT", logPath("amq.topic"), nil)
+	defer a.Must(t, "DELETE", "topics/%2F/amq.topic.log", nil)
 
 	socket, err := net.Dial("tcp", shared.MQTT)
 	harness.Must(t, err)
@@ -141,7 +141,7 @@ func TestSubscribersToTheTopicNameGetMessagesButAreNoRoute(t *testing.T) {
 func TestEmptyRoutingKeyUsesSeveralPartitions(t *testing.T) {
 	a, ch := guest(t, shared), channel(t, shared)
 	x := a.logged("fanout", nil)
-	a.must("PUT", logPath(x), object{"partitions": 3})
+	a.Must(t, "PUT", logPath(x), object{"partitions": 3})
 	body := make([]byte, 20_000)
 	for range 60 {
 		harness.Must(t, ch.Publish(x, "", false, false, amqp.Publishing{Body: body}))
@@ -157,30 +157,30 @@ func TestEmptyRoutingKeyUsesSeveralPartitions(t *testing.T) {
 func TestPermissionsAndNames(t *testing.T) {
 	a, ch := guest(t, shared), channel(t, shared)
 	x := harness.Name("x")
-	a.must("PUT", "exchanges/%2F/"+x, object{"type": "fanout"})
+	a.Must(t, "PUT", "exchanges/%2F/"+x, object{"type": "fanout"})
 	for _, p := range [][3]string{{"", ".*", ".*"}, {".*", "", ".*"}, {".*", ".*", `\.log$`}} {
-		a.addUser(p[0], p[1], p[2]).expect(http.StatusUnauthorized, "PUT", logPath(x), nil)
+		a.addUser(p[0], p[1], p[2]).Expect(t, http.StatusUnauthorized, "PUT", logPath(x), nil)
 	}
-	a.expect(http.StatusUnauthorized, "PUT", logPath("amq.default"), nil)
-	a.expect(http.StatusNotFound, "PUT", logPath("missing"), nil)
-	a.expect(http.StatusBadRequest, "PUT", logPath(x), object{"topic": boundQueue(t, ch, x, "", nil)})
+	a.Expect(t, http.StatusUnauthorized, "PUT", logPath("amq.default"), nil)
+	a.Expect(t, http.StatusNotFound, "PUT", logPath("missing"), nil)
+	a.Expect(t, http.StatusBadRequest, "PUT", logPath(x), object{"topic": boundQueue(t, ch, x, "", nil)})
 	provisional := harness.Name("q")
 	publish(t, ch, "", provisional, "")
-	a.expect(http.StatusBadRequest, "PUT", logPath(x), object{"topic": provisional})
+	a.Expect(t, http.StatusBadRequest, "PUT", logPath(x), object{"topic": provisional})
 
 	owner := a.addUser(`\.log$`, `\.log$`, "^"+x+"$")
-	owner.expect(http.StatusCreated, "PUT", logPath(x), nil)
+	owner.Expect(t, http.StatusCreated, "PUT", logPath(x), nil)
 	other := a.addUser("^other$", "^other$", ".*")
-	other.expect(http.StatusUnauthorized, "PUT", logPath(x), object{"topic": "other"})
-	other.expect(http.StatusUnauthorized, "DELETE", logPath(x), nil)
+	other.Expect(t, http.StatusUnauthorized, "PUT", logPath(x), object{"topic": "other"})
+	other.Expect(t, http.StatusUnauthorized, "DELETE", logPath(x), nil)
 
 	publish(t, ch, x, "k", "a")
-	a.must("DELETE", "users/"+owner.user, nil)
+	a.Must(t, "DELETE", "users/"+owner.User, nil)
 	publish(t, ch, x, "k", "withheld")
-	if info := string(a.must("GET", logPath(x), nil)); !strings.Contains(info, `"blocked"`) {
+	if info := string(a.Must(t, "GET", logPath(x), nil)); !strings.Contains(info, `"blocked"`) {
 		t.Fatalf("log of a deleted user: got %s, want the state blocked", info)
 	}
-	a.expect(http.StatusNoContent, "PUT", logPath(x), nil)
+	a.Expect(t, http.StatusNoContent, "PUT", logPath(x), nil)
 	publish(t, ch, x, "k", "b")
 	a.expectLog(x+".log", "k=a", "k=b")
 }
@@ -191,37 +191,37 @@ func TestQueueOnTheTopicAndDeletions(t *testing.T) {
 	publish(t, ch, x, "k", "a")
 	harness.Declare(t, ch, x+".log")
 	expectMessage(t, ch, x+".log", "a")
-	a.must("DELETE", "queues/%2F/"+x+".log", nil)
+	a.Must(t, "DELETE", "queues/%2F/"+x+".log", nil)
 	publish(t, ch, x, "k", "b")
-	a.must("DELETE", "exchanges/%2F/"+x+"?if-unused=true", nil)
+	a.Must(t, "DELETE", "exchanges/%2F/"+x+"?if-unused=true", nil)
 
 	harness.Must(t, ch.ExchangeDeclare(x, "fanout", true, true, false, false, nil))
 	publish(t, ch, x, "k", "not logged")
 	a.expectLog(x+".log", "k=a", "k=b")
-	a.expect(http.StatusCreated, "PUT", logPath(x), nil)
-	a.must("DELETE", "topics/%2F/"+x+".log", nil)
-	a.expect(http.StatusNotFound, "GET", logPath(x), nil)
+	a.Expect(t, http.StatusCreated, "PUT", logPath(x), nil)
+	a.Must(t, "DELETE", "topics/%2F/"+x+".log", nil)
+	a.Expect(t, http.StatusNotFound, "GET", logPath(x), nil)
 
-	a.expect(http.StatusCreated, "PUT", logPath(x), nil)
+	a.Expect(t, http.StatusCreated, "PUT", logPath(x), nil)
 	harness.Must(t, ch.QueueUnbind(boundQueue(t, ch, x, "", nil), "", x, nil))
-	a.expect(http.StatusNotFound, "GET", "exchanges/%2F/"+x, nil)
+	a.Expect(t, http.StatusNotFound, "GET", "exchanges/%2F/"+x, nil)
 }
 
 func TestCommandLineDefinitionsAndRestart(t *testing.T) {
 	a := guest(t, shared)
 	vhost := harness.Name("vhost")
-	a.must("PUT", "vhosts/"+vhost, nil)
-	a.must("PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
+	a.Must(t, "PUT", "vhosts/"+vhost, nil)
+	a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	command := []string{"exchange", "log", "amq.fanout", "--url", "http://" + shared.HTTP, "-t", vhost}
 	harness.ExpectOutput(t, 0, append(command, "--topic", "history", "--partitions", "2", "--retention", "1h"), "history", "3600000")
-	a.must("PUT", "queues/"+vhost+"/history", object{"durable": true})
-	definitions := json.RawMessage(a.must("GET", "definitions/"+vhost, nil))
+	a.Must(t, "PUT", "queues/"+vhost+"/history", object{"durable": true})
+	definitions := json.RawMessage(a.Must(t, "GET", "definitions/"+vhost, nil))
 	harness.ExpectOutput(t, 0, append(command, "--off"))
 	harness.ExpectOutput(t, 1, append(command, "--off"), "has no log")
 
 	b := harness.Start(t)
 	imported := guest(t, b.Addresses)
-	imported.must("POST", "definitions/%2F", definitions)
+	imported.Must(t, "POST", "definitions/%2F", definitions)
 	b.Stop()
 	b.Run()
 	publish(t, channel(t, b.Addresses), "amq.fanout", "k", "a")

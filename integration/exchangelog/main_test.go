@@ -2,10 +2,7 @@
 package exchangelog
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"io"
 	"net/http"
 	"os"
 	"slices"
@@ -25,50 +22,16 @@ func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
 type object = map[string]any
 
-// api calls the HTTP API as a user whose password is its name.
+// api is a user at a node. Its password is its name.
 type api struct {
-	t    testing.TB
-	at   harness.Addresses
-	user string
+	harness.API
+	t  testing.TB
+	at harness.Addresses
 }
 
-func guest(t testing.TB, at harness.Addresses) api { return api{t, at, "guest"} }
+func guest(t testing.TB, at harness.Addresses) api { return api{at.API(), t, at} }
 
-func (a api) call(method, path string, body any) (status int, response []byte) {
-	a.t.Helper()
-	var content []byte
-	if body != nil {
-		var err error
-		content, err = json.Marshal(body)
-		harness.Must(a.t, err)
-	}
-	req, err := http.NewRequest(method, "http://"+a.at.HTTP+path, bytes.NewReader(content))
-	harness.Must(a.t, err)
-	req.SetBasicAuth(a.user, a.user)
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(a.t, err)
-	defer resp.Body.Close()
-	response, err = io.ReadAll(resp.Body)
-	harness.Must(a.t, err)
-	return resp.StatusCode, response
-}
-
-func (a api) expect(want int, method, path string, body any) {
-	a.t.Helper()
-	if status, response := a.call(method, "/api/"+path, body); status != want {
-		a.t.Fatalf("%s %s as %s: got %d %s, want %d", method, path, a.user, status, response, want)
-	}
-}
-
-func (a api) must(method, path string, body any) []byte {
-	a.t.Helper()
-	status, response := a.call(method, "/api/"+path, body)
-	if status >= 300 {
-		a.t.Fatalf("%s %s: got %d %s, want success", method, path, status, response)
-	}
-	return response
-}
+func (a api) as(user string) api { return api{a.As(user, user), a.t, a.at} }
 
 func logPath(exchange string) string { return "exchanges/%2F/" + exchange + "/log" }
 
@@ -76,8 +39,8 @@ func logPath(exchange string) string { return "exchanges/%2F/" + exchange + "/lo
 func (a api) logged(kind string, arguments object) (exchange string) {
 	a.t.Helper()
 	exchange = harness.Name("x")
-	a.must("PUT", "exchanges/%2F/"+exchange, object{"type": kind, "durable": true, "arguments": arguments})
-	a.expect(http.StatusCreated, "PUT", logPath(exchange), nil)
+	a.Must(a.t, "PUT", "exchanges/%2F/"+exchange, object{"type": kind, "durable": true, "arguments": arguments})
+	a.Expect(a.t, http.StatusCreated, "PUT", logPath(exchange), nil)
 	return exchange
 }
 
@@ -85,9 +48,9 @@ func (a api) logged(kind string, arguments object) (exchange string) {
 func (a api) addUser(configure, write, read string) api {
 	a.t.Helper()
 	name := harness.Name("user")
-	a.must("PUT", "users/"+name, object{"password": name, "tags": "management"})
-	a.must("PUT", "permissions/%2F/"+name, object{"configure": configure, "write": write, "read": read})
-	return api{a.t, a.at, name}
+	a.Must(a.t, "PUT", "users/"+name, object{"password": name, "tags": "management"})
+	a.Must(a.t, "PUT", "permissions/%2F/"+name, object{"configure": configure, "write": write, "read": read})
+	return a.as(name)
 }
 
 // ends returns the end offset of each partition of a topic.
@@ -98,7 +61,7 @@ func (a api) ends(topic string) (ends []int, total int) {
 			End int `json:"end_offset"`
 		} `json:"partition_details"`
 	}
-	harness.Must(a.t, json.Unmarshal(a.must("GET", "topics/%2F/"+topic, nil), &info))
+	a.Get(a.t, "topics/%2F/"+topic, &info)
 	for _, p := range info.Partitions {
 		ends = append(ends, p.End)
 		total += p.End
@@ -124,7 +87,7 @@ func (a api) expectLog(topic string, want ...string) {
 
 func (a api) withheld() int {
 	a.t.Helper()
-	_, page := a.call("GET", "/metrics", nil)
+	_, page := a.Call(a.t, "GET", "/metrics", nil)
 	for line := range strings.Lines(string(page)) {
 		if text, ok := strings.CutPrefix(line, "trivium_exchange_log_withheld_total "); ok {
 			n, err := strconv.Atoi(strings.TrimSpace(text))

@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
@@ -65,13 +66,13 @@ func TestReadsStoredLinkedSegments(t *testing.T) {
 	}
 }
 
-func tieredArguments(s3 *harness.S3) []string {
+func tieredArguments(s3 *s3server.Server) []string {
 	return append(s3.Args(), "--tiered-storage-enabled", "--tiered-storage-local-retention", "0s", "--storage-flush-size", "1MiB")
 }
 
 // writeTieredFixture stores a directory whose segments are only in a bucket, and that bucket, which also has a backup.
 func writeTieredFixture(t *testing.T) {
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	b := harness.Start(t, tieredArguments(s3)...)
 	writeLarge(t, b, remoteMessages)
 	harness.Wait(t, 6*harness.Timeout, "a segment is only in the bucket", func() bool {
@@ -92,7 +93,7 @@ func writeTieredFixture(t *testing.T) {
 func TestReadsStoredBucket(t *testing.T) {
 	slow.Skip(t)
 	for _, v := range Versions() {
-		s3 := harness.StartS3(t)
+		s3 := s3server.Start(t)
 		store := s3.Store()
 		for key, data := range Files(t, v, "bucket", "") {
 			harness.Must(t, objectstore.PutBytes(t.Context(), store, key, data))

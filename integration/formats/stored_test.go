@@ -78,16 +78,7 @@ func (c *clients) api(method, path, body string) string {
 func (c *clients) request(method, path, body string) (int, string) {
 	c.Helper()
 	expand := strings.NewReplacer("@", "-"+c.suffix).Replace
-	req, err := http.NewRequest(method, "http://"+c.HTTP+"/api/"+expand(path), strings.NewReader(expand(body)))
-	c.must(err)
-	req.SetBasicAuth("guest", "guest")
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	c.must(err)
-	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
-	c.must(err)
-	return resp.StatusCode, string(answer)
+	return c.API().Call(c, method, expand(path), expand(body))
 }
 
 // await waits until the response to a GET contains all texts, in which @ is as for request. It

@@ -32,6 +32,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -95,7 +96,7 @@ func read(t *testing.T, path ...string) string {
 type node struct {
 	*harness.Broker
 	binary   string
-	s3       *harness.S3
+	s3       *s3server.Server
 	provider *harness.Provider
 	ports    map[string]string         // the address that replaces each port of the guides
 	settings map[string]map[string]any // the content of configFile, by section and key
@@ -105,7 +106,7 @@ type node struct {
 func startNode(t *testing.T) *node {
 	n := &node{
 		binary:   harness.Binary(t),
-		s3:       harness.StartS3(t),
+		s3:       s3server.Start(t),
 		provider: harness.NewProvider(t),
 		settings: map[string]map[string]any{},
 	}

@@ -138,7 +138,7 @@ func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 		"amqp-tls": &at.AMQP, "mqtt-tls": &at.MQTT, "kafka-tls": &at.Kafka, "http-tls": &at.HTTP, "mqtt-ws": &at.WS, "mqtt-wss": &at.WSS,
 	} {
 		var err error
-		*addr, err = freeAddress()
+		*addr, err = FreeAddress()
 		Must(t, err)
 		flags = append(flags, "--"+name+"-listen", *addr)
 	}

@@ -63,13 +63,12 @@ type Node struct {
 	Bootstrap bool     // omit --join from the next Run on
 	Binary    string   // binary for the next Run
 	Args      []string // extra arguments for the next Run
-	Logs      string   // log file, appended to across restarts
 
 	cluster *Cluster
 	paused  atomic.Bool
 	began   atomic.Bool // started at least once
 	mu      sync.Mutex
-	process
+	Process
 }
 
 // SpareNodes is the number of nodes that can be added to a cluster with a Network.
@@ -126,7 +125,8 @@ func (c *Cluster) AddStopped() *Node { return c.add() }
 // directory. It is not added to c.Nodes.
 func (c *Cluster) Duplicate(n *Node) *Node {
 	c.t.Helper()
-	twin := &Node{ID: n.ID, Dir: c.t.TempDir(), Binary: n.Binary, Logs: filepath.Join(c.logs(), fmt.Sprintf("twin-%d.log", n.ID)), cluster: c}
+	twin := &Node{ID: n.ID, Dir: c.t.TempDir(), Binary: n.Binary, cluster: c}
+	twin.Logs = filepath.Join(c.logs(), fmt.Sprintf("twin-%d.log", n.ID))
 	Must(c.t, twin.assignAddresses())
 	c.t.Cleanup(twin.Kill)
 	return twin
@@ -167,7 +167,7 @@ func (n *Node) assignAddresses() error {
 	}
 	for _, addr := range []*string{&n.AMQP, &n.MQTT, &n.Kafka, &n.HTTP, &n.Peers} {
 		var err error
-		if *addr, err = freeAddress(); err != nil {
+		if *addr, err = FreeAddress(); err != nil {
 			return err
 		}
 	}
@@ -179,33 +179,28 @@ func (n *Node) assignAddresses() error {
 func (n *Node) Run() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	argv := serveArguments(n.Addresses, n.Dir)
+	argv := serveCommand(n.Binary, n.Addresses, n.Dir)
 	if n.ID != 1 || n.began.Load() { // without an ID, the first node bootstraps immediately
 		argv = append(argv, "--node-id", strconv.Itoa(n.ID))
 	}
 	argv = append(argv, n.peerArguments()...)
-	argv = slices.Concat([]string{n.Binary}, argv, n.cluster.config.Args, n.Args)
+	argv = slices.Concat(argv, n.cluster.config.Args, n.Args)
 	if n.cluster.Net != nil {
 		argv = n.cluster.Net.Command(n.ID, argv...)
 	}
-	n.bin, n.args = argv[0], argv[1:]
-	n.env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // these variables configure the tests
+	n.Argv = argv
+	n.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // these variables configure the tests
 	user, password := n.login()
-	n.env = append(n.env, "TRIVIUM_ADMIN_USER="+user, "TRIVIUM_ADMIN_PASSWORD="+password)
+	n.Env = append(n.Env, "TRIVIUM_ADMIN_USER="+user, "TRIVIUM_ADMIN_PASSWORD="+password)
 	if n.cluster.config.Faults {
-		n.env = append(n.env, FaultsVariable+"="+n.faults())
+		n.Env = append(n.Env, FaultsVariable+"="+n.faults())
 	}
 	if n.cluster.config.LoseUnsynced {
-		n.env = append(n.env, LoseVariable+"=1")
+		n.Env = append(n.Env, LoseVariable+"=1")
 	}
-	log, err := os.OpenFile(n.Logs, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return err
-	}
-	n.tee = log
 	n.began.Store(true)
 	n.paused.Store(false)
-	if err := n.start(); err != nil {
+	if err := n.Start(); err != nil {
 		return fmt.Errorf("node %d: %w", n.ID, err)
 	}
 	return nil
@@ -249,24 +244,24 @@ func (n *Node) peerArguments() (argv []string) {
 func (n *Node) Kill() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.kill()
+	n.Process.Kill()
 }
 
 // Stop ends the process with SIGTERM and returns its exit code.
 func (n *Node) Stop() (code int, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.terminate()
+	return n.Terminate()
 }
 
 // Pause suspends the process with SIGSTOP and waits until the signal has taken effect. The process
 // keeps running until one of its threads handles the signal, and that thread may be blocked in fsync.
 func (n *Node) Pause() error {
 	n.paused.Store(true)
-	if err := n.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := n.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	for deadline := time.Now().Add(Timeout); stopPending(n.cmd.Process.Pid); <-time.After(time.Millisecond) {
+	for deadline := time.Now().Add(Timeout); stopPending(n.PID()); <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("node %d is still running %v after SIGSTOP", n.ID, Timeout)
 		}
@@ -286,11 +281,8 @@ func stopPending(pid int) bool {
 // Continue resumes a paused process.
 func (n *Node) Continue() error {
 	n.paused.Store(false)
-	return n.cmd.Process.Signal(syscall.SIGCONT)
+	return n.Signal(syscall.SIGCONT)
 }
-
-// Ended returns a channel that is closed when the current process exits.
-func (n *Node) Ended() <-chan struct{} { return n.done }
 
 // each calls do concurrently for all nodes and returns the first error.
 func (c *Cluster) each(nodes []*Node, do func(*Node) error) error {

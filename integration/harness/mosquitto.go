@@ -14,7 +14,7 @@ import (
 func StartMosquitto(t testing.TB) Addresses {
 	t.Helper()
 	NeedProgram(t, "mosquitto")
-	addr, err := freeAddress()
+	addr, err := FreeAddress()
 	Must(t, err)
 	host, port, err := net.SplitHostPort(addr)
 	Must(t, err)

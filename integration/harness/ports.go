@@ -25,9 +25,9 @@ var reserved struct {
 	locks []*os.File
 }
 
-// freeAddress returns a loopback address that no other test gets while this process
+// FreeAddress returns a loopback address that no other test gets while this process
 // runs.
-func freeAddress() (string, error) {
+func FreeAddress() (string, error) {
 	reserved.Lock()
 	defer reserved.Unlock()
 	dir := filepath.Join(os.TempDir(), fmt.Sprint("trivium-test-ports-", os.Getuid()))
@@ -58,6 +58,3 @@ func unused(port string) bool {
 	}
 	return l.Close() == nil
 }
-
-// FreeAddress reserves a loopback address for a program other than the broker.
-func FreeAddress() (string, error) { return freeAddress() }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -19,7 +21,7 @@ type Provider struct {
 func NewProvider(t testing.TB) *Provider {
 	t.Helper()
 	NeedNode(t, "oidc-provider")
-	address, err := freeAddress()
+	address, err := FreeAddress()
 	Must(t, err)
 	return &Provider{URL: "http://" + address, t: t}
 }
@@ -27,43 +29,27 @@ func NewProvider(t testing.TB) *Provider {
 // Start runs the provider until the test ends. consoles are the redirect URIs of the web console.
 func (p *Provider) Start(consoles ...string) {
 	p.t.Helper()
-	cmd := ClientCommand(p.t.Context(), p.t, append([]string{"node", "oidc_provider.js", p.URL}, consoles...)...)
-	out := newOutput()
-	cmd.Stdout = out
-	cmd.Stderr = out
-	Must(p.t, cmd.Start())
-	ended := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // it is killed
-		close(ended)
-	}()
-	p.t.Cleanup(func() {
-		<-ended
-		if p.t.Failed() {
-			p.t.Logf("provider output:\n%s", out.tail())
-		}
-	})
-	select {
-	case <-pollReady(p.URL+"/jwks", ended):
-	case <-ended:
-		p.t.Fatal("the provider ended before it was ready")
-	case <-time.After(startTimeout):
-		p.t.Fatal("the provider is not ready")
+	process := &Process{
+		Argv:  append([]string{"node", filepath.Join(clientsDir(p.t), "oidc_provider.js"), p.URL}, consoles...),
+		Ready: Healthy(strings.TrimPrefix(p.URL, "http://"), "/jwks"),
 	}
+	process.KillOnCleanup(p.t)
+	Must(p.t, process.Start())
 }
 
 // Token returns an access token of the client "orders".
 func (p *Provider) Token(scope string, lifetime time.Duration) (string, error) {
-	resp, err := http.PostForm(p.URL+"/token", url.Values{
+	form := url.Values{
 		"grant_type": {"client_credentials"}, "client_id": {"orders"}, "client_secret": {"orders-secret"},
 		"scope": {scope}, "lifetime": {fmt.Sprint(int(lifetime.Seconds()))},
-	})
+	}
+	api := API{URL: p.URL}.With("Content-Type", "application/x-www-form-urlencoded")
+	response, err := api.Try(http.MethodPost, "/token", form.Encode())
 	if err != nil {
 		return "", err
 	}
-	defer resp.Body.Close()
 	var body map[string]any
-	err = json.NewDecoder(resp.Body).Decode(&body)
+	err = json.Unmarshal([]byte(response), &body)
 	token, ok := body["access_token"].(string)
 	if !ok {
 		return "", fmt.Errorf("no token in the response %v (%v)", body, err)
@@ -74,7 +60,5 @@ func (p *Provider) Token(scope string, lifetime time.Duration) (string, error) {
 // Rotate replaces the provider's only signing key.
 func (p *Provider) Rotate() {
 	p.t.Helper()
-	resp, err := http.Post(p.URL+"/rotate", "", nil)
-	Must(p.t, err)
-	Must(p.t, resp.Body.Close())
+	API{URL: p.URL}.Must(p.t, http.MethodPost, "/rotate", nil)
 }

@@ -24,7 +24,7 @@ log.console.level = warning
 func StartRabbitMQ(t testing.TB, prefix string) Addresses {
 	t.Helper()
 	freePort := func() string {
-		addr, err := freeAddress()
+		addr, err := FreeAddress()
 		Must(t, err)
 		_, port, err := net.SplitHostPort(addr)
 		Must(t, err)

@@ -1,11 +1,9 @@
 package harness
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -71,31 +69,19 @@ type Checksum struct {
 	Windows   string `json:"share_groups"`
 }
 
-var statusClient = &http.Client{Timeout: 10 * time.Second}
+// API returns a client that logs in as the cluster's administrator.
+func (n *Node) API() API { return n.Addresses.API().As(n.login()) }
 
-// request calls the node's HTTP API and decodes the response into out, which may be nil.
-func (n *Node) request(method, path string, body []byte, out any) error {
-	req, err := http.NewRequest(method, "http://"+n.HTTP+path, bytes.NewReader(body))
-	if err != nil {
+// request calls the node's HTTP API and decodes the response into out, which may be nil. It gives
+// up on a node that is paused or cut off.
+func (n *Node) request(method, path string, body, out any) error {
+	api := n.API()
+	api.Timeout = 10 * time.Second
+	response, err := api.Try(method, path, body)
+	if err != nil || out == nil || response == "" {
 		return err
 	}
-	req.SetBasicAuth(n.login())
-	resp, err := statusClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, 1<<24))
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode >= 300 {
-		return fmt.Errorf("%s %s of node %d: %s: %s", method, path, n.ID, resp.Status, b)
-	}
-	if out == nil || resp.StatusCode == http.StatusNoContent {
-		return nil
-	}
-	return json.Unmarshal(b, out)
+	return json.Unmarshal([]byte(response), out)
 }
 
 // Get decodes the JSON response of an HTTP API path into out.
@@ -123,7 +109,7 @@ func (n *Node) Undrain() error {
 
 // LeadGroup makes the node the leader of a group. It stays a data group's preferred leader.
 func (n *Node) LeadGroup(group uint32) error {
-	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/groups/%d/leader", group), fmt.Appendf(nil, `{"node": "%d"}`, n.ID), nil)
+	return n.request(http.MethodPut, fmt.Sprintf("/api/cluster/groups/%d/leader", group), fmt.Sprintf(`{"node": "%d"}`, n.ID), nil)
 }
 
 // Lead makes the node the leader of all groups in which it votes, including the catalog.
@@ -350,5 +336,5 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 
 // Put sends a JSON body to a path of the node's HTTP API.
 func (n *Node) Put(path, body string) error {
-	return n.request(http.MethodPut, path, []byte(body), nil)
+	return n.request(http.MethodPut, path, body, nil)
 }

@@ -12,8 +12,8 @@ import (
 )
 
 func TestConnections(t *testing.T) {
-	g := guest(shared)
-	g.must(t, "PUT", "/api/queues/%2F/watched", `{"durable":true}`)
+	g := shared.API()
+	g.Must(t, "PUT", "/api/queues/%2F/watched", `{"durable":true}`)
 	config := amqp.Config{Properties: amqp.Table{"connection_name": "the one", "product": "test"}}
 	conn, err := amqp.DialConfig("amqp://guest:guest@"+shared.AMQP+"/", config)
 	harness.Must(t, err)
@@ -26,7 +26,7 @@ func TestConnections(t *testing.T) {
 	harness.Must(t, err)
 
 	var name string
-	for _, x := range get[[]object](t, g, "/api/connections") {
+	for _, x := range harness.Get[[]object](t, g, "/api/connections") {
 		if x["user_provided_name"] == "the one" {
 			name = x["name"].(string)
 		}
@@ -41,31 +41,31 @@ func TestConnections(t *testing.T) {
 		"channels": 1.0,
 	}
 	for field, want := range wanted {
-		if got := get[object](t, g, at)[field]; got != want {
+		if got := harness.Get[object](t, g, at)[field]; got != want {
 			t.Errorf("%s is %v, want %v", field, got, want)
 		}
 	}
-	if got := get[object](t, g, at)["client_properties"].(object)["product"]; got != "test" {
+	if got := harness.Get[object](t, g, at)["client_properties"].(object)["product"]; got != "test" {
 		t.Errorf("client property: %v", got)
 	}
-	channels := get[[]object](t, g, at+"/channels")
+	channels := harness.Get[[]object](t, g, at+"/channels")
 	if len(channels) != 1 || channels[0]["number"] != 1.0 || channels[0]["consumer_count"] != 1.0 || channels[0]["name"] != name+" (1)" {
 		t.Errorf("channels: %v", channels)
 	}
-	consumers := get[[]object](t, g, "/api/consumers/%2F?name=watched")
+	consumers := harness.Get[[]object](t, g, "/api/consumers/%2F?name=watched")
 	if len(consumers) != 1 || consumers[0]["consumer_tag"] != "tag" || consumers[0]["ack_required"] != true ||
 		consumers[0]["channel_details"].(object)["connection_name"] != name {
 		t.Errorf("consumers: %v", consumers)
 	}
-	if got := get[object](t, g, "/api/queues/%2F/watched"); len(got["consumer_details"].([]any)) != 1 || got["consumers"] != 1.0 {
+	if got := harness.Get[object](t, g, "/api/queues/%2F/watched"); len(got["consumer_details"].([]any)) != 1 || got["consumers"] != 1.0 {
 		t.Errorf("the queue: %v", got)
 	}
-	if got := get[object](t, g, "/api/queues/%2F/own"); got["exclusive"] != true || got["owner_pid_details"].(object)["name"] != name {
+	if got := harness.Get[object](t, g, "/api/queues/%2F/own"); got["exclusive"] != true || got["owner_pid_details"].(object)["name"] != name {
 		t.Errorf("the exclusive queue: %v", got)
 	}
 
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
-	if status, answer := g.ask(t, "DELETE", at, "", "X-Reason", "maintenance at noon"); status != 204 {
+	if status, answer := g.With("X-Reason", "maintenance at noon").Call(t, "DELETE", at, ""); status != 204 {
 		t.Fatalf("close: %d %s", status, answer)
 	}
 	reason := harness.Receive(t, closed)
@@ -73,7 +73,7 @@ func TestConnections(t *testing.T) {
 		t.Errorf("unexpected close reason: %v", reason)
 	}
 	harness.Wait(t, harness.Timeout, "the connection is gone", func() bool {
-		status, _ := g.ask(t, "GET", at, "")
+		status, _ := g.Call(t, "GET", at, "")
 		return status == 404
 	})
 	if _, err := conn.Channel(); !errors.Is(err, amqp.ErrClosed) {

@@ -24,8 +24,8 @@ func TestImportFromRabbitMQ(t *testing.T) {
 	raw, err := os.ReadFile("testdata/rabbitmq.json")
 	harness.Must(t, err)
 	b := harness.Start(t)
-	g := guest(b.Addresses)
-	g.must(t, "POST", "/api/definitions", string(raw))
+	g := b.API()
+	g.Must(t, "POST", "/api/definitions", string(raw))
 
 	conn, err := amqp.Dial("amqp://shop:s3cret@" + b.AMQP + "/shop")
 	harness.Must(t, err)
@@ -40,13 +40,13 @@ func TestImportFromRabbitMQ(t *testing.T) {
 	if _, err := amqp.Dial("amqp://shop:wrong@" + b.AMQP + "/shop"); err == nil {
 		t.Error("any password is good")
 	}
-	exported := g.must(t, "GET", "/api/definitions", "")
-	g.must(t, "POST", "/api/definitions", exported) // importing again is not an error
+	exported := g.Must(t, "GET", "/api/definitions", "")
+	g.Must(t, "POST", "/api/definitions", exported) // importing again is not an error
 
 	other := harness.Start(t)
-	o := guest(other.Addresses)
-	o.must(t, "POST", "/api/definitions", exported)
-	again := o.must(t, "GET", "/api/definitions", "")
+	o := other.API()
+	o.Must(t, "POST", "/api/definitions", exported)
+	again := o.Must(t, "GET", "/api/definitions", "")
 	var x, y object
 	harness.Must(t, json.Unmarshal([]byte(exported), &x))
 	harness.Must(t, json.Unmarshal([]byte(again), &y))
@@ -59,20 +59,20 @@ func TestImportFromRabbitMQ(t *testing.T) {
 		t.Errorf("%d bindings, want 3", n)
 	}
 	// Durable definitions survive a restart.
-	o.must(t, "DELETE", "/api/queues/shop/fleeting", "")
-	again = o.must(t, "GET", "/api/definitions", "")
+	o.Must(t, "DELETE", "/api/queues/shop/fleeting", "")
+	again = o.Must(t, "GET", "/api/definitions", "")
 	if code := other.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
 	other.Run()
-	if kept := o.must(t, "GET", "/api/definitions", ""); kept != again {
+	if kept := o.Must(t, "GET", "/api/definitions", ""); kept != again {
 		t.Errorf("after a restart:\n%s\nwant\n%s", kept, again)
 	}
 }
 
 // An import with an invalid definition changes nothing.
 func TestImportIsAllOrNothing(t *testing.T) {
-	g := guest(shared)
+	g := shared.API()
 	for name, bad := range map[string]string{
 		"parameters":     `{"vhosts":[{"name":"half"}],"parameters":[{"vhost":"half","component":"shovel","name":"s","value":{}}]}`,
 		"section":        `{"vhosts":[{"name":"half"}],"shovels":[1]}`,
@@ -94,10 +94,10 @@ func TestImportIsAllOrNothing(t *testing.T) {
 		"not JSON":       `{"vhosts":[{"name":"half"}]`,
 		"global setting": `{"vhosts":[{"name":"half"}],"global_parameters":[{"name":"mqtt_port_to_vhost_mapping","value":{}}]}`,
 	} {
-		if status, answer := g.ask(t, "POST", "/api/definitions", bad); status != 400 {
+		if status, answer := g.Call(t, "POST", "/api/definitions", bad); status != 400 {
 			t.Errorf("import %s = %d %s, want 400", name, status, answer)
 		}
-		if status, _ := g.ask(t, "GET", "/api/vhosts/half", ""); status != 404 {
+		if status, _ := g.Call(t, "GET", "/api/vhosts/half", ""); status != 404 {
 			t.Errorf("%s: the tenant was made", name)
 		}
 	}
@@ -130,25 +130,25 @@ func wantSkipped(t *testing.T, report string) {
 func TestImportFromRabbitMQ42(t *testing.T) {
 	t.Parallel()
 	b, file := harness.Start(t), readFile(t, brokerExport)
-	g := guest(b.Addresses)
-	wantSkipped(t, g.must(t, "POST", "/api/definitions?dry_run=true", file))
-	status, refusal := g.ask(t, "POST", "/api/definitions", file)
+	g := b.API()
+	wantSkipped(t, g.Must(t, "POST", "/api/definitions?dry_run=true", file))
+	status, refusal := g.Call(t, "POST", "/api/definitions", file)
 	wantSkipped(t, refusal)
-	harness.ExpectOutput(t, 1, []string{"definitions", "import", "--dry-run", brokerExport, "--url", g.base}, "federation-upstream", "federation-upstream-set")
-	if missing, _ := g.ask(t, "GET", "/api/vhosts/shop", ""); status != 400 || missing != 404 {
+	harness.ExpectOutput(t, 1, []string{"definitions", "import", "--dry-run", brokerExport, "--url", g.URL}, "federation-upstream", "federation-upstream-set")
+	if missing, _ := g.Call(t, "GET", "/api/vhosts/shop", ""); status != 400 || missing != 404 {
 		t.Fatalf("import = %d and then GET vhost = %d, want 400 and 404", status, missing)
 	}
-	harness.ExpectOutput(t, 0, []string{"definitions", "import", "--skip-unsupported", brokerExport, "--url", g.base}, "federate", "skipped 2")
+	harness.ExpectOutput(t, 0, []string{"definitions", "import", "--skip-unsupported", brokerExport, "--url", g.URL}, "federate", "skipped 2")
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
 	b.Run()
-	g = guest(b.Addresses)
+	g = b.API()
 
 	// Everything else is exported as RabbitMQ exported it.
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(file), &want))
-	got := get[object](t, g, "/api/definitions")
+	got := harness.Get[object](t, g, "/api/definitions")
 	for _, section := range []string{"users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "queues", "exchanges", "bindings"} {
 		for _, element := range want[section].([]any) {
 			skipped := slices.Contains([]any{"us", "federate"}, element.(object)["name"])
@@ -170,7 +170,7 @@ func TestImportFromRabbitMQ42(t *testing.T) {
 	_, err = ch.QueueDeclare("audit.mine", true, false, false, false, nil)
 	wantException(t, err, amqp.AccessRefused, "audit.mine")
 	for queue, policy := range map[string]string{"emails": "limits", "audit.log": "streams"} {
-		if got := get[object](t, g, "/api/queues/shop/"+queue)["policy"]; got != policy {
+		if got := harness.Get[object](t, g, "/api/queues/shop/"+queue)["policy"]; got != policy {
 			t.Errorf("policy of %s = %v, want %s", queue, got, policy)
 		}
 	}
@@ -178,16 +178,16 @@ func TestImportFromRabbitMQ42(t *testing.T) {
 
 func TestImportOneVHost(t *testing.T) {
 	t.Parallel()
-	g, vhost := guest(shared), harness.Name("copy")
-	g.must(t, "PUT", "/api/vhosts/"+vhost, "")
-	g.must(t, "POST", "/api/definitions/"+vhost, readFile(t, "testdata/rabbitmq-4.2-empty-vhost.json"))
+	g, vhost := shared.API(), harness.Name("copy")
+	g.Must(t, "PUT", "/api/vhosts/"+vhost, "")
+	g.Must(t, "POST", "/api/definitions/"+vhost, readFile(t, "testdata/rabbitmq-4.2-empty-vhost.json"))
 
 	var body strings.Builder
 	form := multipart.NewWriter(&body)
 	harness.Must(t, errors.Join(form.WriteField("redirect", "/"), form.WriteField("file", readFile(t, vhostExport)), form.Close()))
-	_, report := g.ask(t, "POST", "/api/definitions/"+vhost+"?skip_unsupported=true", body.String(), "Content-Type", form.FormDataContentType())
+	_, report := g.With("Content-Type", form.FormDataContentType()).Call(t, "POST", "/api/definitions/"+vhost+"?skip_unsupported=true", body.String())
 	wantSkipped(t, report)
-	got := get[object](t, g, "/api/definitions/"+vhost)
+	got := harness.Get[object](t, g, "/api/definitions/"+vhost)
 	if n, kind, limit := len(got["queues"].([]any)), got["metadata"].(object)["default_queue_type"], got["limits"].(object)["max-queues"]; n != 8 || kind != "quorum" || limit != 500.0 {
 		t.Errorf("got %d queues, default type %v and max-queues %v; want 8, quorum and 500", n, kind, limit)
 	}
@@ -196,11 +196,11 @@ func TestImportOneVHost(t *testing.T) {
 // Skipping an invalid restriction must not leave the user with more access than intended.
 func TestSkippedTopicPermissionSkipsPermission(t *testing.T) {
 	t.Parallel()
-	g, name := guest(shared), harness.Name("app")
-	g.must(t, "POST", "/api/definitions?skip_unsupported=true", strings.ReplaceAll(`{"users":[{"name":"NAME","tags":[]}],
+	g, name := shared.API(), harness.Name("app")
+	g.Must(t, "POST", "/api/definitions?skip_unsupported=true", strings.ReplaceAll(`{"users":[{"name":"NAME","tags":[]}],
 		"permissions":[{"user":"NAME","vhost":"/","configure":"","write":".*","read":""}],
 		"topic_permissions":[{"user":"NAME","vhost":"/","exchange":"amq.topic","write":"(","read":""}]}`, "NAME", name))
-	if got := g.must(t, "GET", "/api/users/"+name+"/permissions", ""); got != "[]" {
+	if got := g.Must(t, "GET", "/api/users/"+name+"/permissions", ""); got != "[]" {
 		t.Errorf("permissions = %s, want none", got)
 	}
 }
@@ -211,12 +211,12 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	t.Parallel()
 	source := harness.Start(t)
 	a := newAccount(t, source.Addresses, "")
-	a.admin.must(t, "PUT", "/api/topics/"+a.name+"/clicks", `{"partitions":3,"retention_ms":60000}`)
-	a.admin.must(t, "POST", "/api/definitions/"+a.name, `{"topics":[{"name":"state","config":{"cleanup.policy":"compact"}}]}`)
-	a.admin.must(t, "PUT", "/api/exchanges/"+a.name+"/later", `{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"topic"}}`)
-	a.admin.must(t, "POST", "/api/bindings/"+a.name+"/e/later/q/clicks", `{"routing_key":"click.#"}`)
-	a.admin.must(t, "PUT", "/api/policies/"+a.name+"/replay", `{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
-	exported := a.admin.must(t, "GET", "/api/definitions", "")
+	a.admin.Must(t, "PUT", "/api/topics/"+a.name+"/clicks", `{"partitions":3,"retention_ms":60000}`)
+	a.admin.Must(t, "POST", "/api/definitions/"+a.name, `{"topics":[{"name":"state","config":{"cleanup.policy":"compact"}}]}`)
+	a.admin.Must(t, "PUT", "/api/exchanges/"+a.name+"/later", `{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"topic"}}`)
+	a.admin.Must(t, "POST", "/api/bindings/"+a.name+"/e/later/q/clicks", `{"routing_key":"click.#"}`)
+	a.admin.Must(t, "PUT", "/api/policies/"+a.name+"/replay", `{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
+	exported := a.admin.Must(t, "GET", "/api/definitions", "")
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(exported), &want))
 	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 2 || !strings.Contains(exported, `"cleanup.policy":"compact"`) ||
@@ -230,7 +230,7 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "definitions.json")
 	harness.Must(t, os.WriteFile(file, []byte(exported), 0o600))
 	a.at = harness.Start(t, "--definitions-file", file).Addresses
-	if got := guest(a.at).must(t, "GET", "/api/definitions", ""); got != exported {
+	if got := a.at.API().Must(t, "GET", "/api/definitions", ""); got != exported {
 		t.Errorf("export after loading = %s\nwant %s", got, exported)
 	}
 	a.channel(t)
@@ -243,7 +243,7 @@ func TestUnsupportedDefinitionsAtStartup(t *testing.T) {
 	harness.ExpectOutput(t, 2, []string{"serve", "--data", t.TempDir(), "--definitions-file", file,
 		"--amqp", "127.0.0.1:0", "--mqtt", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"}, "federation-upstream 'us'")
 	b := harness.Start(t, "--definitions-file", file, "--definitions-skip-unsupported")
-	guest(b.Addresses).must(t, "GET", "/api/queues/shop/orders.new", "")
+	b.API().Must(t, "GET", "/api/queues/shop/orders.new", "")
 }
 
 // A failover does not load an unchanged file again, which would undo later changes.
@@ -255,15 +255,15 @@ func TestClusterLoadsDefinitionsOnce(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--definitions-file", file}})
 	leader, err := c.Leader(harness.Timeout)
 	harness.Must(t, err)
-	guest(leader.Addresses).must(t, "DELETE", "/api/queues/%2F/deleted", "")
+	leader.API().Must(t, "DELETE", "/api/queues/%2F/deleted", "")
 	leader.Kill()
 	leader, err = c.NextLeader(leader, harness.Timeout)
 	harness.Must(t, err)
 	harness.Wait(t, harness.Timeout, "the new leader serves", func() bool {
-		status, _ := guest(leader.Addresses).ask(t, "GET", "/api/queues", "")
+		status, _ := leader.API().Call(t, "GET", "/api/queues", "")
 		return status == 200
 	})
-	if queues := get[[]object](t, guest(leader.Addresses), "/api/queues"); len(queues) != 1 || queues[0]["name"] != "kept" {
+	if queues := harness.Get[[]object](t, leader.API(), "/api/queues"); len(queues) != 1 || queues[0]["name"] != "kept" {
 		t.Errorf("queues after the failover = %v, want only 'kept'", queues)
 	}
 }

@@ -42,7 +42,7 @@ var importers = []struct {
 		b := harness.Start(t)
 		body, err := os.ReadFile(file)
 		harness.Must(t, err)
-		guest(b.Addresses).must(t, "POST", "/api/definitions", string(body))
+		b.API().Must(t, "POST", "/api/definitions", string(body))
 		return b
 	}},
 	{"cli", func(t testing.TB, file string) *harness.Broker {
@@ -65,14 +65,14 @@ func writeDevices(t testing.TB, n int) (file string) {
 func wantDevices(t testing.TB, at harness.Addresses, n int) {
 	t.Helper()
 	for _, section := range []string{"users", "permissions", "topic-permissions"} {
-		if got := get[object](t, guest(at), "/api/"+section+"?page=1&page_size=1&name=device-")["filtered_count"]; got != float64(n) {
+		if got := harness.Get[object](t, at.API(), "/api/"+section+"?page=1&page_size=1&name=device-")["filtered_count"]; got != float64(n) {
 			t.Errorf("got %v %s, want %d", got, section, n)
 		}
 	}
-	last := user{guest(at).base, fmt.Sprintf("device-%06d", n-1), "secret"}
-	last.must(t, "PUT", "/api/queues/%2F/"+last.name, "")
-	if got := guest(at).must(t, "GET", "/api/user-limits/"+last.name, ""); !strings.Contains(got, `"max-connections":2`) {
-		t.Errorf("limits of %s = %s, want max-connections", last.name, got)
+	last := at.API().As(fmt.Sprintf("device-%06d", n-1), "secret")
+	last.Must(t, "PUT", "/api/queues/%2F/"+last.User, "")
+	if got := at.API().Must(t, "GET", "/api/user-limits/"+last.User, ""); !strings.Contains(got, `"max-connections":2`) {
+		t.Errorf("limits of %s = %s, want max-connections", last.User, got)
 	}
 }
 
@@ -89,14 +89,14 @@ func TestImportOutlivesItsClient(t *testing.T) {
 	slow.Skip(t)
 	const n = 10_000
 	b := harness.Start(t)
-	g, file := guest(b.Addresses), devices(n)
+	g, file := b.API(), devices(n)
 	exists := func(path string) func() bool {
 		return func() bool {
-			status, _ := g.ask(t, "GET", path, "")
+			status, _ := g.Call(t, "GET", path, "")
 			return status == http.StatusOK
 		}
 	}
-	conn := g.send(t, "POST", "/api/definitions", file, len(file))
+	conn := send(t, g, "POST", "/api/definitions", file, len(file))
 	harness.Wait(t, 4*harness.Timeout, "the import has begun", exists("/api/users/device-000000"))
 	conn.Close()
 	harness.Wait(t, 4*harness.Timeout, "the import has ended", exists(fmt.Sprintf("/api/permissions/%%2F/device-%06d", n-1)))
@@ -121,7 +121,7 @@ func BenchmarkImport(b *testing.B) {
 
 // cpuSeconds returns the CPU time that a broker has used.
 func cpuSeconds(t testing.TB, at harness.Addresses) float64 {
-	for lines := bufio.NewScanner(strings.NewReader(guest(at).must(t, "GET", "/metrics", ""))); lines.Scan(); {
+	for lines := bufio.NewScanner(strings.NewReader(at.API().Must(t, "GET", "/metrics", ""))); lines.Scan(); {
 		if value, ok := strings.CutPrefix(lines.Text(), "process_cpu_seconds_total "); ok {
 			seconds, err := strconv.ParseFloat(value, 64)
 			harness.Must(t, err)
@@ -141,10 +141,10 @@ func TestImportOfManyVHosts(t *testing.T) {
 	for _, i := range []int{0, n - 1} {
 		queues = append(queues, fmt.Sprintf(`{"name":"q","vhost":"tenant-%d","durable":true}`, i))
 	}
-	g := guest(harness.Start(t).Addresses)
-	g.must(t, "POST", "/api/definitions", fmt.Sprintf(`{"vhosts":[%s],"queues":[%s]}`, strings.Join(vhosts, ","), strings.Join(queues, ",")))
-	if got := len(get[struct{ VHosts []object }](t, g, "/api/definitions").VHosts); got != n+1 {
+	g := harness.Start(t).API()
+	g.Must(t, "POST", "/api/definitions", fmt.Sprintf(`{"vhosts":[%s],"queues":[%s]}`, strings.Join(vhosts, ","), strings.Join(queues, ",")))
+	if got := len(harness.Get[struct{ VHosts []object }](t, g, "/api/definitions").VHosts); got != n+1 {
 		t.Errorf("got %d vhosts, want %d", got, n+1)
 	}
-	g.must(t, "GET", fmt.Sprintf("/api/queues/tenant-%d/q", n-1), "")
+	g.Must(t, "GET", fmt.Sprintf("/api/queues/tenant-%d/q", n-1), "")
 }

@@ -17,15 +17,15 @@ import (
 type account struct {
 	name  string
 	at    harness.Addresses
-	admin user
+	admin harness.API
 }
 
 func newAccount(t *testing.T, at harness.Addresses, vhost string) account {
 	t.Helper()
-	a := account{harness.Name("app"), at, guest(at)}
-	a.admin.must(t, "PUT", "/api/vhosts/"+a.name, vhost)
-	a.admin.must(t, "PUT", "/api/users/"+a.name, `{"password":"secret","tags":"management"}`)
-	a.admin.must(t, "PUT", "/api/permissions/"+a.name+"/"+a.name, `{"configure":".*","write":".*","read":".*"}`)
+	a := account{harness.Name("app"), at, at.API()}
+	a.admin.Must(t, "PUT", "/api/vhosts/"+a.name, vhost)
+	a.admin.Must(t, "PUT", "/api/users/"+a.name, `{"password":"secret","tags":"management"}`)
+	a.admin.Must(t, "PUT", "/api/permissions/"+a.name+"/"+a.name, `{"configure":".*","write":".*","read":".*"}`)
 	return a
 }
 
@@ -79,22 +79,22 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		t.Run(scope+" max-connections", func(t *testing.T) {
 			a, b := accounts(t, "")
 			path := "/api/" + scope + "/" + a.name
-			a.admin.must(t, "PUT", path+"/max-connections", `{"value":1}`)
-			a.admin.must(t, "PUT", "/api/vhosts/"+a.name, `{"description":"keeps its limits"}`)
-			a.admin.must(t, "PUT", "/api/users/"+a.name, `{"password":"secret","tags":"management"}`)
-			if got := a.admin.must(t, "GET", path, ""); !strings.Contains(got, `"value":{"max-connections":1}`) {
+			a.admin.Must(t, "PUT", path+"/max-connections", `{"value":1}`)
+			a.admin.Must(t, "PUT", "/api/vhosts/"+a.name, `{"description":"keeps its limits"}`)
+			a.admin.Must(t, "PUT", "/api/users/"+a.name, `{"password":"secret","tags":"management"}`)
+			if got := a.admin.Must(t, "GET", path, ""); !strings.Contains(got, `"value":{"max-connections":1}`) {
 				t.Errorf("GET %s = %s, want the limit", path, got)
 			}
 			conn, _ := a.channel(t)
 			if _, err := b.dial(t); err == nil {
 				t.Error("a second connection was accepted")
 			}
-			user{a.admin.base, a.name, "secret"}.must(t, "PUT", "/api/queues/"+a.name+"/over-http", "")
+			a.admin.As(a.name, "secret").Must(t, "PUT", "/api/queues/"+a.name+"/over-http", "")
 			harness.Must(t, conn.Close())
 			harness.Wait(t, harness.Timeout, "the slot is free", func() bool { _, err := b.dial(t); return err == nil })
-			a.admin.must(t, "DELETE", path+"/max-connections", "")
+			a.admin.Must(t, "DELETE", path+"/max-connections", "")
 			b.channel(t)
-			if status, _ := a.admin.ask(t, "PUT", path+"/max-nothing", `{"value":1}`); status != 400 {
+			if status, _ := a.admin.Call(t, "PUT", path+"/max-nothing", `{"value":1}`); status != 400 {
 				t.Errorf("PUT of an unknown limit: got %d, want 400", status)
 			}
 		})
@@ -102,7 +102,7 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 	t.Run("max-channels", func(t *testing.T) {
 		a, b := accounts(t, "")
 		a.channel(t) // opened before the limit, and still counted
-		a.admin.must(t, "PUT", "/api/user-limits/"+a.name+"/max-channels", `{"value":2}`)
+		a.admin.Must(t, "PUT", "/api/user-limits/"+a.name+"/max-channels", `{"value":2}`)
 		conn, ch := b.channel(t)
 		for range 3 {
 			harness.Must(t, ch.Close())
@@ -115,13 +115,13 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 	})
 	t.Run("max-queues", func(t *testing.T) {
 		a, b := accounts(t, "")
-		a.admin.must(t, "PUT", "/api/vhost-limits/"+a.name+"/max-queues", `{"value":1}`)
+		a.admin.Must(t, "PUT", "/api/vhost-limits/"+a.name+"/max-queues", `{"value":1}`)
 		_, ch := a.channel(t)
 		harness.Declare(t, ch, "one")
 		harness.Declare(t, ch, "one")
 		_, err := ch.QueueDeclare("two", false, false, true, false, nil)
 		wantException(t, err, amqp.PreconditionFailed, "cannot declare queue 'two': queue limit in vhost '"+a.name+"' (1) is reached")
-		a.admin.must(t, "DELETE", "/api/queues/"+a.name+"/one", "")
+		a.admin.Must(t, "DELETE", "/api/queues/"+a.name+"/one", "")
 		_, ch = b.channel(t)
 		harness.Declare(t, ch, "two")
 	})
@@ -129,8 +129,8 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		a, _ := accounts(t, "")
 		_, ch := a.channel(t)
 		harness.Declare(t, ch, "old")
-		a.admin.must(t, "PUT", "/api/vhosts/"+a.name, `{"default_queue_type":"quorum"}`)
-		a.admin.must(t, "PUT", "/api/queues/"+a.name+"/http", `{"durable":true}`)
+		a.admin.Must(t, "PUT", "/api/vhosts/"+a.name, `{"default_queue_type":"quorum"}`)
+		a.admin.Must(t, "PUT", "/api/queues/"+a.name+"/http", `{"durable":true}`)
 		for _, q := range []struct {
 			name    string
 			durable bool
@@ -147,7 +147,7 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 		} {
 			_, err := ch.QueueDeclare(q.name, q.durable, false, false, false, q.args)
 			harness.Must(t, err)
-			if got := get[object](t, a.admin, "/api/queues/"+a.name+"/"+q.name); got["type"] != q.want || got["delivery_limit"] != q.limit {
+			if got := harness.Get[object](t, a.admin, "/api/queues/"+a.name+"/"+q.name); got["type"] != q.want || got["delivery_limit"] != q.limit {
 				t.Errorf("queue %s: got type %v and delivery_limit %v, want %s and %v", q.name, got["type"], got["delivery_limit"], q.want, q.limit)
 			}
 		}
@@ -156,11 +156,11 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 
 // NServiceBus refuses to start without these and delivery_limit.
 func TestVersionAndFeatureFlags(t *testing.T) {
-	g := guest(shared)
-	if version := get[object](t, g, "/api/overview")["rabbitmq_version"].(string); !strings.HasPrefix(version, "4.") {
+	g := shared.API()
+	if version := harness.Get[object](t, g, "/api/overview")["rabbitmq_version"].(string); !strings.HasPrefix(version, "4.") {
 		t.Errorf("rabbitmq_version = %s, want 4.x", version)
 	}
-	for _, flag := range get[[]object](t, g, "/api/feature-flags") {
+	for _, flag := range harness.Get[[]object](t, g, "/api/feature-flags") {
 		if flag["name"] == "stream_queue" && flag["state"] == "enabled" {
 			return
 		}
@@ -176,7 +176,7 @@ func TestDelayedMessageKeepsPublisherPermissions(t *testing.T) {
 	_, ch := a.channel(t)
 	harness.Must(t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
 	harness.Must(t, ch.ExchangeBind("amq.topic", "", "later", false, nil))
-	a.admin.must(t, "PUT", "/api/topic-permissions/"+a.name+"/"+a.name, `{"exchange":"amq.topic","write":"^(?!secret\\.)","read":".*"}`)
+	a.admin.Must(t, "PUT", "/api/topic-permissions/"+a.name+"/"+a.name, `{"exchange":"amq.topic","write":"^(?!secret\\.)","read":".*"}`)
 	subscriber := shared.DialMQTT(t, a.name, func(o *mqtt.ClientOptions) { o.SetUsername(a.name + ":" + a.name).SetPassword("secret") })
 	topics := make(chan string, 2)
 	harness.WaitToken(t, subscriber.Subscribe("#", 1, func(_ mqtt.Client, m mqtt.Message) { topics <- m.Topic() }))

@@ -20,17 +20,17 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin"
 )
 
-func (a account) api() user { return user{a.admin.base, a.name, "secret"} }
+func (a account) api() harness.API { return a.admin.As(a.name, "secret") }
 
 // send starts a request on a connection of its own and does not read the response. length is the
 // Content-Length, which may exceed the body. The caller closes the connection.
-func (u user) send(t *testing.T, method, path, body string, length int) net.Conn {
+func send(t *testing.T, u harness.API, method, path, body string, length int) net.Conn {
 	t.Helper()
-	conn, err := net.Dial("tcp", strings.TrimPrefix(u.base, "http://"))
+	conn, err := net.Dial("tcp", strings.TrimPrefix(u.URL, "http://"))
 	harness.Must(t, err)
 	harness.Must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 	_, err = fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: %d\r\n\r\n",
-		method, path, base64.StdEncoding.EncodeToString([]byte(u.name+":"+u.password)), length)
+		method, path, base64.StdEncoding.EncodeToString([]byte(u.User+":"+u.Password)), length)
 	harness.Must(t, err)
 	go func() { _, _ = io.Copy(conn, io.LimitReader(strings.NewReader(body), int64(length))) }() // the node may close early
 	return conn
@@ -75,9 +75,9 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 	b := harness.Start(t, "--memory-limit", fmt.Sprint(limit))
 	owner, neighbour := newAccount(t, b.Addresses, ""), newAccount(t, b.Addresses, "")
 	root := owner.admin
-	root.must(t, "PUT", "/api/users/"+owner.name, `{"password":"secret","tags":"administrator"}`)
-	root.must(t, "PUT", "/api/users/stranger", `{"password":"secret","tags":"management"}`)
-	root.must(t, "PUT", "/api/permissions/"+owner.name+"/stranger", `{"configure":"","write":"","read":""}`)
+	root.Must(t, "PUT", "/api/users/"+owner.name, `{"password":"secret","tags":"administrator"}`)
+	root.Must(t, "PUT", "/api/users/stranger", `{"password":"secret","tags":"management"}`)
+	root.Must(t, "PUT", "/api/permissions/"+owner.name+"/stranger", `{"configure":"","write":"","read":""}`)
 
 	// JSON needs six bytes for each byte of this payload.
 	_, ch := owner.channel(t)
@@ -93,19 +93,19 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 		t.Helper()
 		harness.PublishConfirmed(t, other, "", "jobs", amqp.Publishing{Body: []byte("x")})
 		for _, path := range []string{"/health/ready", "/api/logs/" + neighbour.name + "/jobs/messages?count=1"} {
-			neighbour.api().must(t, "GET", path, "")
+			neighbour.api().Must(t, "GET", path, "")
 		}
 	}
 
 	wide := withHeader(manyObjects(31 << 20))
 	nested := withHeader(strings.Repeat("[", 9000) + strings.Repeat("]", 9000))
 	bodies := []string{wide, withHeader(manyObjects(60 << 10)), nested}
-	for name, u := range map[string]user{"without rights": {root.base, "stranger", "secret"}, "with rights": owner.api()} {
+	for name, u := range map[string]harness.API{"without rights": root.As("stranger", "secret"), "with rights": owner.api()} {
 		t.Run(name, func(t *testing.T) {
 			for _, route := range admin.Routes() {
 				method, path := fillRoute(route, owner.name)
 				for _, body := range bodies {
-					conn := u.send(t, method, path, body, len(body))
+					conn := send(t, u, method, path, body, len(body))
 					if status := statusOf(t, conn); status == http.StatusInternalServerError {
 						t.Errorf("%s with %d bytes: got status %d", route, len(body), status)
 					}
@@ -115,13 +115,13 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 				const get = `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`
 				var open []net.Conn
 				for range 20 {
-					open = append(open, u.send(t, method, path, get, len(get)))
+					open = append(open, send(t, u, method, path, get, len(get)))
 					if len(open) == 1 {
 						statusOf(t, open[0])
 					}
 				}
 				for _, length := range []int{len(wide), len(wide), len(wide), 1 << 30} {
-					open = append(open, u.send(t, method, path, wide[:100<<10], length)) // the rest never arrives
+					open = append(open, send(t, u, method, path, wide[:100<<10], length)) // the rest never arrives
 				}
 				othersAreServed(t)
 				for _, conn := range open {
@@ -137,17 +137,17 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 	t.Run("backlog of one user", func(t *testing.T) {
 		_, path := fillRoute("GET /api/logs/{vhost}/{name}/messages", owner.name)
 		for i := range 600 {
-			conn := owner.api().send(t, "GET", path, "", 0)
+			conn := send(t, owner.api(), "GET", path, "", 0)
 			defer conn.Close()
 			if i < 2 {
 				statusOf(t, conn)
 			}
 		}
 		othersAreServed(t)
-		owner.api().must(t, "GET", "/api/health/checks/alarms", "")
-		neighbour.api().must(t, "GET", "/metrics", "")
-		neighbour.api().must(t, "GET", "/metrics/per-object", "")
-		neighbour.api().must(t, "POST", "/api/exchanges/"+neighbour.name+"/amq.default/publish",
+		owner.api().Must(t, "GET", "/api/health/checks/alarms", "")
+		neighbour.api().Must(t, "GET", "/metrics", "")
+		neighbour.api().Must(t, "GET", "/metrics/per-object", "")
+		neighbour.api().Must(t, "POST", "/api/exchanges/"+neighbour.name+"/amq.default/publish",
 			`{"routing_key":"jobs","properties":{},"payload_encoding":"string","payload":"`+strings.Repeat("x", 15<<20)+`"}`)
 	})
 	_, peak, _ := b.Memory()
@@ -162,11 +162,11 @@ func TestPublishIsAuthorizedBeforeItsBodyIsRead(t *testing.T) {
 	a := newAccount(t, shared, "")
 	path := "/api/exchanges/" + a.name + "/amq.direct/publish"
 	wide := withHeader(manyObjects(4 << 20))
-	if status, answer := a.api().ask(t, "POST", path, wide); status != 413 {
+	if status, answer := a.api().Call(t, "POST", path, wide); status != 413 {
 		t.Errorf("a header of many objects: got %d %s, want 413", status, answer)
 	}
-	a.admin.must(t, "PUT", "/api/permissions/"+a.name+"/"+a.name, `{"configure":"","write":"","read":""}`)
-	conn := a.api().send(t, "POST", path, "", 31<<20)
+	a.admin.Must(t, "PUT", "/api/permissions/"+a.name+"/"+a.name, `{"configure":"","write":"","read":""}`)
+	conn := send(t, a.api(), "POST", path, "", 31<<20)
 	defer conn.Close()
 	if status := statusOf(t, conn); status != 401 {
 		t.Errorf("without permission and before the body: got %d, want 401", status)
@@ -176,13 +176,13 @@ func TestPublishIsAuthorizedBeforeItsBodyIsRead(t *testing.T) {
 func TestLargeHeaderTableIsCutInResponses(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("headers")
-	guest(shared).must(t, "PUT", "/api/topics/%2F/"+topic, "")
+	shared.API().Must(t, "PUT", "/api/topics/%2F/"+topic, "")
 	r := &kgo.Record{Topic: topic, Value: []byte("x")}
 	for i := range 50_000 {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: fmt.Sprint(i), Value: []byte{1}})
 	}
 	harness.Must(t, shared.DialKafka(t).ProduceSync(t.Context(), r).FirstErr())
-	got := guest(shared).must(t, "GET", "/api/logs/%2F/"+topic+"/messages", "")
+	got := shared.API().Must(t, "GET", "/api/logs/%2F/"+topic+"/messages", "")
 	if len(got) > 256<<10 || !strings.Contains(got, `"x-headers-dropped":true`) || !strings.Contains(got, `"payload":"x"`) {
 		t.Errorf("got %d bytes, want the payload and at most 128 KiB of headers with x-headers-dropped", len(got))
 	}
@@ -202,7 +202,7 @@ func TestLargePatternsAreRefused(t *testing.T) {
 		{"POST", "/api/definitions/" + a.name, `{"policies":[{"name":"p",` + policy(huge)[1:] + `]}`},
 		{"GET", "/api/queues?use_regex=true&name=(?:" + strings.Repeat("ab", 500) + ")%7B1000%7D", ""},
 	} {
-		if status, answer := a.admin.ask(t, r[0], r[1], r[2]); status != 400 || !strings.Contains(answer, "compiled expression") {
+		if status, answer := a.admin.Call(t, r[0], r[1], r[2]); status != 400 || !strings.Contains(answer, "compiled expression") {
 			t.Errorf("%s %.40s: got %d %.200s, want 400 for the compiled size", r[0], r[1], status, answer)
 		}
 	}
@@ -213,11 +213,11 @@ func TestLargePatternsAreRefused(t *testing.T) {
 		policies = append(policies, fmt.Sprintf(`{"name":"p%d",%s`, i, policy("(?:abcdefg){1000}")[1:]))
 	}
 	file := `{"policies":[` + strings.Join(policies, ",") + `]}`
-	if status, _ := a.admin.ask(t, "POST", "/api/definitions/"+a.name, file); status != 400 || len(get[[]object](t, a.admin, "/api/policies/"+a.name)) > 0 {
+	if status, _ := a.admin.Call(t, "POST", "/api/definitions/"+a.name, file); status != 400 || len(harness.Get[[]object](t, a.admin, "/api/policies/"+a.name)) > 0 {
 		t.Errorf("an import beyond the total: got %d, want 400 and no policies", status)
 	}
-	a.admin.must(t, "POST", "/api/definitions/"+a.name+"?skip_unsupported=true", file)
-	if status, answer := a.admin.ask(t, "PUT", "/api/policies/"+both, policy("(?:abcdefg){1000}")); status != 400 || !strings.Contains(answer, "16 MiB") {
+	a.admin.Must(t, "POST", "/api/definitions/"+a.name+"?skip_unsupported=true", file)
+	if status, answer := a.admin.Call(t, "PUT", "/api/policies/"+both, policy("(?:abcdefg){1000}")); status != 400 || !strings.Contains(answer, "16 MiB") {
 		t.Errorf("a policy beyond the total: got %d %s, want 400", status, answer)
 	}
 }

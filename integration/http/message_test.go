@@ -28,16 +28,16 @@ type message struct {
 func take(t *testing.T, queue, mode string, count int, more string) (list []message) {
 	t.Helper()
 	body := fmt.Sprintf(`{"count":%d,"ackmode":%q,%s}`, count, mode, more)
-	harness.Must(t, json.Unmarshal([]byte(guest(shared).must(t, "POST", "/api/queues/%2F/"+queue+"/get", body)), &list))
+	harness.Must(t, json.Unmarshal([]byte(shared.API().Must(t, "POST", "/api/queues/%2F/"+queue+"/get", body)), &list))
 	return list
 }
 
 // Properties are preserved between HTTP and AMQP in both directions.
 func TestMessagesOfBothFrontEnds(t *testing.T) {
-	g := guest(shared)
-	g.must(t, "PUT", "/api/queues/%2F/both", `{"durable":true}`)
+	g := shared.API()
+	g.Must(t, "PUT", "/api/queues/%2F/both", `{"durable":true}`)
 	_, ch := shared.DialAMQP(t)
-	g.must(t, "POST", "/api/exchanges/%2F/amq.default/publish", `{"properties":{"delivery_mode":2,"content_type":"text/plain","priority":3,
+	g.Must(t, "POST", "/api/exchanges/%2F/amq.default/publish", `{"properties":{"delivery_mode":2,"content_type":"text/plain","priority":3,
 		"headers":{"a":1,"b":"x","c":[1,"2"],"d":{"e":true}}},"routing_key":"both","payload":"aGk=","payload_encoding":"base64"}`)
 	d, ok, err := ch.Get("both", true)
 	if err != nil || !ok {
@@ -52,7 +52,7 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 		Body: []byte{0xff, 1}, MessageId: "m", Headers: amqp.Table{"n": int32(5), "t": "x"},
 	}))
 	harness.Wait(t, harness.Timeout, "the message is there", func() bool {
-		return get[object](t, g, "/api/queues/%2F/both")["messages"] == 1.0
+		return harness.Get[object](t, g, "/api/queues/%2F/both")["messages"] == 1.0
 	})
 	got := take(t, "both", "ack_requeue_false", 10, noPayloadChange)
 	if len(got) != 1 || got[0].Encoding != "base64" || got[0].Payload != base64.StdEncoding.EncodeToString([]byte{0xff, 1}) ||
@@ -66,10 +66,10 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 
 // TestGet: the four ways to get a message, in RabbitMQ's meaning.
 func TestGet(t *testing.T) {
-	g := guest(shared)
-	g.must(t, "PUT", "/api/queues/%2F/gets", `{"durable":true}`)
+	g := shared.API()
+	g.Must(t, "PUT", "/api/queues/%2F/gets", `{"durable":true}`)
 	for i := range 3 {
-		answer := g.must(t, "POST", "/api/exchanges/%2F/amq.default/publish",
+		answer := g.Must(t, "POST", "/api/exchanges/%2F/amq.default/publish",
 			fmt.Sprintf(`{"properties":{},"routing_key":"gets","payload":"message %d","payload_encoding":"string"}`, i))
 		if answer != `{"routed":true}` {
 			t.Fatal(answer)
@@ -103,7 +103,7 @@ func TestGet(t *testing.T) {
 		`[{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}]`:  400,
 		`{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"} {}`: 400,
 	} {
-		if status, answer := g.ask(t, "POST", "/api/queues/%2F/gets/get", body); status != want {
+		if status, answer := g.Call(t, "POST", "/api/queues/%2F/gets/get", body); status != want {
 			t.Errorf("%s: %d %s, want %d", body, status, answer, want)
 		}
 	}
@@ -111,15 +111,15 @@ func TestGet(t *testing.T) {
 
 // HTTP publishes are routed by CC, BCC and typed headers as in AMQP.
 func TestPublishWithFurtherKeys(t *testing.T) {
-	g := guest(shared)
+	g := shared.API()
 	_, ch := shared.DialAMQP(t)
 	for _, queue := range []string{"key-cc", "key-bcc", "key-typed"} {
-		g.must(t, "PUT", "/api/queues/%2F/"+queue, `{"durable":true}`)
+		g.Must(t, "PUT", "/api/queues/%2F/"+queue, `{"durable":true}`)
 	}
 	harness.Must(t, ch.QueueBind("key-typed", "", "amq.headers", false, amqp.Table{"n": int32(1), "x-match": "all"}))
-	g.must(t, "POST", "/api/exchanges/%2F/amq.default/publish", `{"properties":{"headers":{"CC":["key-cc"],"BCC":["key-bcc"]}},
+	g.Must(t, "POST", "/api/exchanges/%2F/amq.default/publish", `{"properties":{"headers":{"CC":["key-cc"],"BCC":["key-bcc"]}},
 		"routing_key":"nowhere","payload":"copy","payload_encoding":"string"}`)
-	g.must(t, "POST", "/api/exchanges/%2F/amq.headers/publish", `{"properties":{"headers":{"n":1}},
+	g.Must(t, "POST", "/api/exchanges/%2F/amq.headers/publish", `{"properties":{"headers":{"n":1}},
 		"routing_key":"","payload":"typed","payload_encoding":"string"}`)
 	for _, queue := range []string{"key-cc", "key-bcc", "key-typed"} {
 		d, ok, err := ch.Get(queue, true)

@@ -37,21 +37,21 @@ func clientIDs(sessions []listedSession) (ids []string) {
 }
 
 // addMQTTUser adds a user with the management tag and all permissions in a new virtual host.
-func addMQTTUser(t *testing.T, at harness.Addresses, vhost, name string) user {
+func addMQTTUser(t *testing.T, at harness.Addresses, vhost, name string) harness.API {
 	t.Helper()
-	g := guest(at)
-	g.must(t, "PUT", "/api/vhosts/"+vhost, "")
-	g.must(t, "PUT", "/api/users/"+name, `{"password":"secret","tags":"management"}`)
-	g.must(t, "PUT", "/api/permissions/"+vhost+"/"+name, `{"configure":".*","write":".*","read":".*"}`)
-	return user{g.base, name, "secret"}
+	g := at.API()
+	g.Must(t, "PUT", "/api/vhosts/"+vhost, "")
+	g.Must(t, "PUT", "/api/users/"+name, `{"password":"secret","tags":"management"}`)
+	g.Must(t, "PUT", "/api/permissions/"+vhost+"/"+name, `{"configure":".*","write":".*","read":".*"}`)
+	return g.As(name, "secret")
 }
 
-func loginTo(vhost string, u user) func(*mqtt.ClientOptions) {
-	return func(o *mqtt.ClientOptions) { o.SetUsername(vhost + ":" + u.name).SetPassword(u.password) }
+func loginTo(vhost string, u harness.API) func(*mqtt.ClientOptions) {
+	return func(o *mqtt.ClientOptions) { o.SetUsername(vhost + ":" + u.User).SetPassword(u.Password) }
 }
 
 // storeSessions leaves offline sessions without subscriptions.
-func storeSessions(t *testing.T, at harness.Addresses, vhost string, u user, ids []string) {
+func storeSessions(t *testing.T, at harness.Addresses, vhost string, u harness.API, ids []string) {
 	t.Helper()
 	var running sync.WaitGroup
 	for part := range slices.Chunk(ids, len(ids)/20+1) {
@@ -77,10 +77,10 @@ func numbered(prefix string, n int) (ids []string) {
 }
 
 // followCursor returns the sessions of all pages.
-func followCursor(t *testing.T, u user, path string) (all []listedSession) {
+func followCursor(t *testing.T, u harness.API, path string) (all []listedSession) {
 	t.Helper()
 	for cursor := ""; ; {
-		page := get[sessionPage](t, u, path+"&cursor="+cursor)
+		page := harness.Get[sessionPage](t, u, path+"&cursor="+cursor)
 		all = append(all, page.Items...)
 		cursor = page.Cursor
 		if cursor == "" {
@@ -93,11 +93,11 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 	b := c.Nodes[0].Addresses
-	g := guest(b)
+	g := b.API()
 	harness.Wait(t, harness.Timeout, "three data groups with leaders", func() bool {
 		led := 0
 		for _, n := range c.Nodes {
-			led += strings.Count(guest(n.Addresses).must(t, "GET", "/metrics", ""), "\ntrivium_data_groups_led 1\n")
+			led += strings.Count(n.API().Must(t, "GET", "/metrics", ""), "\ntrivium_data_groups_led 1\n")
 		}
 		return led == 3
 	})
@@ -114,7 +114,7 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 		}
 	}
 
-	streamed := get[[]listedSession](t, g, "/api/mqtt/sessions")
+	streamed := harness.Get[[]listedSession](t, g, "/api/mqtt/sessions")
 	check("the list without pages", streamed, all)
 	groups := map[int]int{}
 	for _, s := range streamed {
@@ -129,7 +129,7 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 	check("the sessions of a user without the monitoring tag", followCursor(t, bob, "/api/mqtt/sessions?page_size=7"), meters)
 
 	for _, c := range []struct {
-		as              user
+		as              harness.API
 		query           string
 		want            []string
 		filtered, total int
@@ -145,10 +145,10 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 		{bob, "?page=1", meters, 30, 30},
 		{bob, "?page=1&user=alice", nil, 0, 0},
 	} {
-		page := get[sessionPage](t, c.as, "/api/mqtt/sessions"+c.query)
+		page := harness.Get[sessionPage](t, c.as, "/api/mqtt/sessions"+c.query)
 		check(c.query, page.Items, c.want)
 		if page.Filtered != c.filtered || page.Total != c.total || page.Partial {
-			t.Errorf("%s as %s: got %d of %d sessions, partial=%v; want %d of %d", c.query, c.as.name, page.Filtered, page.Total, page.Partial, c.filtered, c.total)
+			t.Errorf("%s as %s: got %d of %d sessions, partial=%v; want %d of %d", c.query, c.as.User, page.Filtered, page.Total, page.Partial, c.filtered, c.total)
 		}
 	}
 	for query, want := range map[string]string{
@@ -157,7 +157,7 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 		"cursor=%21":                     "cursor must be",
 		"page=1&name=%28&use_regex=true": "regular expression",
 	} {
-		if status, body := g.ask(t, "GET", "/api/mqtt/sessions?"+query, ""); status != http.StatusBadRequest || !strings.Contains(body, want) {
+		if status, body := g.Call(t, "GET", "/api/mqtt/sessions?"+query, ""); status != http.StatusBadRequest || !strings.Contains(body, want) {
 			t.Errorf("%s: got %d %s, want 400 with %q", query, status, body, want)
 		}
 	}
@@ -181,7 +181,7 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 	harness.WaitToken(t, device.SubscribeMultiple(map[string]byte{"dev/1/cmd": 1, "dev/1/cfg/#": 1, "$share/g/jobs/#": 1}, nil))
 	device.Disconnect(1000)
 	harness.Wait(t, harness.Timeout, "the session is offline", func() bool {
-		return get[object](t, owner, "/api/mqtt/sessions/"+vhost+"/dev%2F1")["connected"] == false
+		return harness.Get[object](t, owner, "/api/mqtt/sessions/"+vhost+"/dev%2F1")["connected"] == false
 	})
 	publisher := shared.DialMQTT(t, "publisher", loginTo(vhost, owner))
 	for _, topic := range []string{"dev/1/cmd", "dev/1/cmd", "dev/1/cfg/a", "jobs/a"} {
@@ -190,7 +190,7 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 	for name, want := range map[string]int{"sessions": 2, "sessions_connected": 1, "subscriptions": 3, "session_messages": 3} {
 		line := fmt.Sprintf("\ntrivium_vhost_mqtt_%s{vhost=%q} %d\n", name, vhost, want)
 		harness.Wait(t, harness.Timeout, "the metric"+line, func() bool {
-			return strings.Contains(owner.must(t, "GET", "/metrics/per-object", ""), line)
+			return strings.Contains(owner.Must(t, "GET", "/metrics/per-object", ""), line)
 		})
 	}
 	for _, c := range []struct {

@@ -4,14 +4,16 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
 )
 
 // The statuses, reasons and fields of these requests, in this order, are what
 // RabbitMQ 3.10.8 with its management plugin answers (compared by hand; in the
 // texts quoted here the two are equal to the letter).
 func TestResponsesMatchRabbitMQ(t *testing.T) {
-	g := guest(shared)
-	as := map[string]user{"guest": g, "wrong": {g.base, "guest", "wrong"}, "u1": {g.base, "peer-u1", "p"}}
+	g := shared.API()
+	as := map[string]harness.API{"guest": g, "wrong": g.As("guest", "wrong"), "u1": g.As("peer-u1", "p")}
 	for _, c := range []struct {
 		as, method, path, body string
 		status                 int
@@ -125,7 +127,7 @@ func TestResponsesMatchRabbitMQ(t *testing.T) {
 		{"guest", "DELETE", "/api/vhosts/peer", "", 404, `"Object Not Found"`},
 		{"guest", "DELETE", "/api/users/peer-u1", "", 204, ""},
 	} {
-		status, body := as[c.as].ask(t, c.method, c.path, c.body)
+		status, body := as[c.as].Call(t, c.method, c.path, c.body)
 		fields, fieldsOnly := strings.CutPrefix(c.want, "+")
 		switch {
 		case status != c.status:

@@ -19,14 +19,14 @@ func TestSingleActiveConsumerIsListed(t *testing.T) {
 		_, err := ch.Consume(queue, tag, true, false, false, false, nil)
 		harness.Must(t, err)
 	}
-	got := get[struct {
+	got := harness.Get[struct {
 		Active    string `json:"single_active_consumer_tag"`
 		Consumers []struct {
 			Tag    string `json:"consumer_tag"`
 			Active bool   `json:"active"`
 			Status string `json:"activity_status"`
 		} `json:"consumer_details"`
-	}](t, guest(shared), "/api/queues/%2F/"+queue)
+	}](t, shared.API(), "/api/queues/%2F/"+queue)
 	if want := "{a [{a true single_active} {b false waiting}]}"; fmt.Sprint(got) != want {
 		t.Errorf("queue details: got %v, want %s", got, want)
 	}
@@ -44,9 +44,9 @@ func TestConsumerTimeoutPolicy(t *testing.T) {
 	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
 	harness.Must(t, err)
 	harness.Receive(t, deliveries)
-	g, path := guest(shared), "/api/policies/%2F/"+queue
-	g.must(t, "PUT", path, `{"pattern":"^`+queue+`$","definition":{"consumer-timeout":100}}`)
-	defer g.must(t, "DELETE", path, "")
+	g, path := shared.API(), "/api/policies/%2F/"+queue
+	g.Must(t, "PUT", path, `{"pattern":"^`+queue+`$","definition":{"consumer-timeout":100}}`)
+	defer g.Must(t, "DELETE", path, "")
 	if e := harness.Receive(t, closed); e == nil || e.Code != amqp.PreconditionFailed {
 		t.Errorf("channel closed with %v, want 406", e)
 	}

@@ -30,7 +30,7 @@ func number(o object, path string) float64 {
 }
 
 // awaitFields polls path until the numeric fields have the wanted values.
-func awaitFields(t *testing.T, u user, path string, want map[string]float64) (o object) {
+func awaitFields(t *testing.T, u harness.API, path string, want map[string]float64) (o object) {
 	t.Helper()
 	var mismatch string
 	defer func() {
@@ -39,7 +39,7 @@ func awaitFields(t *testing.T, u user, path string, want map[string]float64) (o 
 		}
 	}()
 	harness.Wait(t, harness.Timeout, "the fields of "+path, func() bool {
-		o, mismatch = get[object](t, u, path), ""
+		o, mismatch = harness.Get[object](t, u, path), ""
 		for field, n := range want {
 			if got := number(o, field); got != n {
 				mismatch += fmt.Sprintf("%s: got %v, want %v\n", field, got, n)
@@ -54,7 +54,7 @@ func awaitFields(t *testing.T, u user, path string, want map[string]float64) (o 
 func scrape(t *testing.T, nodes []harness.Addresses) (page string) {
 	t.Helper()
 	for _, at := range nodes {
-		page += guest(at).must(t, "GET", "/metrics/per-object", "")
+		page += at.API().Must(t, "GET", "/metrics/per-object", "")
 	}
 	return page
 }
@@ -87,14 +87,14 @@ func TestStatisticsThroughFollower(t *testing.T) {
 	checkQueueStatistics(t, follower.Addresses, nodes...)
 	checkKafkaGroup(t, follower.Addresses, nodes...)
 
-	u, inService := guest(follower.Addresses), "/api/health/checks/is-in-service"
-	u.must(t, "GET", inService, "")
+	u, inService := follower.API(), "/api/health/checks/is-in-service"
+	u.Must(t, "GET", inService, "")
 	harness.Must(t, follower.Drain())
 	harness.Wait(t, harness.Timeout, "the drained node is out of service", func() bool {
-		status, _ := u.ask(t, "GET", inService, "")
-		return status == 503 && get[object](t, u, fmt.Sprintf("/api/nodes/trivium@%d", follower.ID))["being_drained"] == true
+		status, _ := u.Call(t, "GET", inService, "")
+		return status == 503 && harness.Get[object](t, u, fmt.Sprintf("/api/nodes/trivium@%d", follower.ID))["being_drained"] == true
 	})
-	guest(leader.Addresses).must(t, "GET", inService, "")
+	leader.API().Must(t, "GET", inService, "")
 
 	// Depth, age and lag come from replicated state, so a new leader reports them too.
 	leader.Kill()
@@ -103,12 +103,12 @@ func TestStatisticsThroughFollower(t *testing.T) {
 	harness.Wait(t, time.Minute, "metrics from the new leaders", func() bool {
 		page := ""
 		for _, at := range nodes {
-			_, body := guest(at).ask(t, "GET", "/metrics/per-object", "")
+			_, body := at.API().Call(t, "GET", "/metrics/per-object", "")
 			page += body
 		}
 		return !slices.ContainsFunc(lines, func(line string) bool { return !strings.Contains(page, "\n"+line+"\n") })
 	})
-	if age := number(get[object](t, u, "/api/queues/%2F/copy"), "oldest_message_age_ms"); age < 3_600_000 {
+	if age := number(harness.Get[object](t, u, "/api/queues/%2F/copy"), "oldest_message_age_ms"); age < 3_600_000 {
 		t.Errorf("oldest_message_age_ms after a failover: got %v, want over an hour", age)
 	}
 }
@@ -116,7 +116,7 @@ func TestStatisticsThroughFollower(t *testing.T) {
 // checkQueueStatistics needs a broker without earlier traffic. It sends its requests to at, and
 // scrapes nodes.
 func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.Addresses) {
-	u := guest(at)
+	u := at.API()
 	_, ch := at.DialAMQP(t)
 	harness.Declare(t, ch, "work", "job.*")
 	harness.Declare(t, ch, "copy", "job.*")
@@ -150,17 +150,17 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 		"object_totals.channels": 1, "message_stats.confirm": 11, "message_stats.redeliver": 1,
 		"message_stats.return_unroutable": 1, "message_stats.drop_unroutable": 1,
 	})
-	channel := get[[]object](t, u, "/api/channels")[0]["name"].(string)
+	channel := harness.Get[[]object](t, u, "/api/channels")[0]["name"].(string)
 	awaitFields(t, u, "/api/channels/"+url.PathEscape(channel), map[string]float64{
 		"messages_unconfirmed": 0, "message_stats.publish": 12, "message_stats.confirm": 12, "message_stats.deliver_get": 3, "message_stats.ack": 2,
 	})
-	if conn := get[[]object](t, u, "/api/connections")[0]; number(conn, "recv_oct") < 10_000 || number(conn, "send_oct") < 2000 {
+	if conn := harness.Get[[]object](t, u, "/api/connections")[0]; number(conn, "recv_oct") < 10_000 || number(conn, "send_oct") < 2000 {
 		t.Errorf("connection: got recv_oct %v and send_oct %v, want at least 10,000 and 2,000", conn["recv_oct"], conn["send_oct"])
 	}
-	if consumer := get[[]object](t, u, "/api/consumers")[0]; number(consumer, "consumer_timeout") != 600_000 {
+	if consumer := harness.Get[[]object](t, u, "/api/consumers")[0]; number(consumer, "consumer_timeout") != 600_000 {
 		t.Errorf("consumer_timeout: got %v, want 600000", consumer["consumer_timeout"])
 	}
-	if node := get[[]object](t, u, "/api/nodes")[0]; number(node, "fd_used") < 5 || number(node, "fd_total") < number(node, "fd_used") {
+	if node := harness.Get[[]object](t, u, "/api/nodes")[0]; number(node, "fd_used") < 5 || number(node, "fd_total") < number(node, "fd_used") {
 		t.Errorf("node: got fd_used %v of fd_total %v, want plausible counts", node["fd_used"], node["fd_total"])
 	}
 	wantLines(t, scrape(t, nodes),
@@ -172,10 +172,10 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses, nodes ...harness.A
 // checkKafkaGroup checks that a consumer group's lag is listed, and that the group can be
 // rewound once it has no members.
 func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addresses) {
-	u := guest(at)
+	u := at.API()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Timeout)
 	defer cancel()
-	u.must(t, "PUT", "/api/topics/%2F/events", `{"partitions":1}`)
+	u.Must(t, "PUT", "/api/topics/%2F/events", `{"partitions":1}`)
 	client := at.DialKafka(t, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("events"), kgo.DisableAutoCommit())
 	for range 5 {
 		harness.Must(t, client.ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("x")}).FirstErr())
@@ -184,30 +184,30 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 	harness.Must(t, err)
 	harness.Must(t, client.CommitRecords(ctx, records[1]))
 
-	rows := get[[]object](t, u, "/api/groups?name=billing")
+	rows := harness.Get[[]object](t, u, "/api/groups?name=billing")
 	if len(rows) != 1 || number(rows[0], "messages_ready") != 3 || number(rows[0], "lag") != 3 || number(rows[0], "members") != 1 {
 		t.Errorf("group list: got %v, want one group with 1 member and a lag of 3", rows)
 	}
 	wantLines(t, scrape(t, nodes), `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 3`)
 	const rewind = "/api/groups/%2F/billing/rewind"
-	if status, body := u.ask(t, "POST", rewind, `{"to":"start"}`); status != 400 || !strings.Contains(body, "active members") {
+	if status, body := u.Call(t, "POST", rewind, `{"to":"start"}`); status != 400 || !strings.Contains(body, "active members") {
 		t.Errorf("rewind of an active group: got %d %s, want 400", status, body)
 	}
 	harness.Must(t, client.LeaveGroupContext(ctx))
 	harness.Wait(t, harness.Timeout, "the coordinator has stored the empty group", func() bool {
-		status, _ := u.ask(t, "POST", rewind, `{"to":"start"}`)
+		status, _ := u.Call(t, "POST", rewind, `{"to":"start"}`)
 		return status == 204
 	})
 	for to, lag := range map[string]float64{"start": 5, "end": 0, "4": 1} {
-		u.must(t, "POST", rewind, `{"to":"`+to+`"}`)
+		u.Must(t, "POST", rewind, `{"to":"`+to+`"}`)
 		awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": lag})
 	}
-	u.must(t, "POST", rewind, `{"to":"start","topic":"events"}`)
+	u.Must(t, "POST", rewind, `{"to":"start","topic":"events"}`)
 	awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": 5})
-	if status, _ := u.ask(t, "POST", rewind, `{"to":"end","topic":"other"}`); status != 404 {
+	if status, _ := u.Call(t, "POST", rewind, `{"to":"end","topic":"other"}`); status != 404 {
 		t.Errorf("rewind in a topic that the group does not read: got %d, want 404", status)
 	}
-	if status, _ := u.ask(t, "POST", "/api/groups/%2F/missing/rewind", `{"to":"start"}`); status != 404 {
+	if status, _ := u.Call(t, "POST", "/api/groups/%2F/missing/rewind", `{"to":"start"}`); status != 404 {
 		t.Errorf("rewind of a missing group: got %d, want 404", status)
 	}
 }
@@ -217,14 +217,14 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 func TestSingleQueueRates(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
-	u, name := guest(shared), harness.Name("rates")
+	u, name := shared.API(), harness.Name("rates")
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, name)
 	harness.Must(t, ch.Confirm(false))
 	harness.Must(t, ch.Qos(1, 0, false))
 	_, err := ch.Consume(name, "", false, false, false, false, nil) // never acknowledges
 	harness.Must(t, err)
-	queue := func() object { return get[object](t, u, "/api/queues/%2F/"+name) }
+	queue := func() object { return harness.Get[object](t, u, "/api/queues/%2F/"+name) }
 	harness.Wait(t, time.Minute, "a publish rate and a saturated consumer", func() bool {
 		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
 		q := queue()
@@ -238,16 +238,16 @@ func TestSingleQueueRates(t *testing.T) {
 
 func TestMonitoringEndpointsCheckAccess(t *testing.T) {
 	t.Parallel()
-	admin, name := guest(shared), harness.Name("metrics")
-	admin.must(t, "PUT", "/api/vhosts/"+name, "{}")
-	admin.must(t, "PUT", "/api/queues/"+name+"/"+url.PathEscape("a\"b\\c"), `{"durable":true}`)
-	admin.must(t, "PUT", "/api/queues/%2F/"+name, `{"durable":true}`)
-	users := map[string]user{"wrong": {admin.base, name, "x"}, "administrator": admin}
+	admin, name := shared.API(), harness.Name("metrics")
+	admin.Must(t, "PUT", "/api/vhosts/"+name, "{}")
+	admin.Must(t, "PUT", "/api/queues/"+name+"/"+url.PathEscape("a\"b\\c"), `{"durable":true}`)
+	admin.Must(t, "PUT", "/api/queues/%2F/"+name, `{"durable":true}`)
+	users := map[string]harness.API{"wrong": admin.As(name, "x"), "administrator": admin}
 	for _, tag := range []string{"management", "monitoring", "none"} {
-		users[tag] = user{admin.base, name + tag, "secret"}
-		admin.must(t, "PUT", "/api/users/"+name+tag, `{"password":"secret","tags":"`+tag+`"}`)
+		users[tag] = admin.As(name+tag, "secret")
+		admin.Must(t, "PUT", "/api/users/"+name+tag, `{"password":"secret","tags":"`+tag+`"}`)
 	}
-	admin.must(t, "PUT", "/api/permissions/"+name+"/"+name+"management", `{"configure":".*","write":".*","read":".*"}`)
+	admin.Must(t, "PUT", "/api/permissions/"+name+"/"+name+"management", `{"configure":".*","write":".*","read":".*"}`)
 	for _, c := range []struct {
 		user, path string
 		want       int
@@ -258,17 +258,17 @@ func TestMonitoringEndpointsCheckAccess(t *testing.T) {
 		{"monitoring", "/api/health/checks/is-in-service", 200}, {"monitoring", "/api/health/checks/ready-to-serve-clients", 200},
 		{"management", "/api/version", 200}, {"management", "/api/queues/detailed", 200},
 	} {
-		if got, _ := users[c.user].ask(t, "GET", c.path, ""); got != c.want {
+		if got, _ := users[c.user].Call(t, "GET", c.path, ""); got != c.want {
 			t.Errorf("%s as %s: got %d, want %d", c.path, c.user, got, c.want)
 		}
 	}
 	own := `rabbitmq_queue_messages{queue="a\"b\\c",vhost="` + name + `"} 0`
-	page := users["management"].must(t, "GET", "/metrics/per-object", "")
+	page := users["management"].Must(t, "GET", "/metrics/per-object", "")
 	wantLines(t, page, own)
 	if strings.Contains(page, `vhost="/"`) {
 		t.Errorf("a management user sees another virtual host:\n%s", page)
 	}
-	wantLines(t, users["monitoring"].must(t, "GET", "/metrics/per-object", ""), own, `rabbitmq_queue_messages{queue="`+name+`",vhost="/"} 0`)
+	wantLines(t, users["monitoring"].Must(t, "GET", "/metrics/per-object", ""), own, `rabbitmq_queue_messages{queue="`+name+`",vhost="/"} 0`)
 }
 
 func TestConnectionTLSDetails(t *testing.T) {
@@ -278,7 +278,7 @@ func TestConnectionTLSDetails(t *testing.T) {
 	conn, err := amqp.DialTLS("amqps://guest:guest@"+secure.AMQP, ca.Trust("device-7"))
 	harness.Must(t, err)
 	defer conn.Close()
-	got := get[[]object](t, guest(b.Addresses), "/api/connections")[0]
+	got := harness.Get[[]object](t, b.API(), "/api/connections")[0]
 	if subject, _ := got["peer_cert_subject"].(string); got["ssl_protocol"] != "tlsv1.3" || got["ssl_cipher"] == nil || !strings.Contains(subject, "CN=device-7") || number(got, "recv_oct") <= 0 {
 		t.Errorf("got %v, want TLS 1.3, a cipher, the subject CN=device-7 and byte counts", got)
 	}

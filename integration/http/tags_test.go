@@ -2,18 +2,20 @@ package http
 
 import (
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
 )
 
 // TestTags checks the permissions of each RabbitMQ user tag.
 func TestTags(t *testing.T) {
-	g := guest(shared)
-	g.must(t, "PUT", "/api/vhosts/tags", "")
+	g := shared.API()
+	g.Must(t, "PUT", "/api/vhosts/tags", "")
 	tags := []string{"administrator", "monitoring", "policymaker", "management", "none"}
-	as := map[string]user{}
+	as := map[string]harness.API{}
 	for _, tag := range tags {
-		g.must(t, "PUT", "/api/users/tag-"+tag, `{"password":"p","tags":"`+tag+`"}`)
-		g.must(t, "PUT", "/api/permissions/tags/tag-"+tag, `{"configure":"^mine","write":"^mine","read":"^mine"}`)
-		as[tag] = user{g.base, "tag-" + tag, "p"}
+		g.Must(t, "PUT", "/api/users/tag-"+tag, `{"password":"p","tags":"`+tag+`"}`)
+		g.Must(t, "PUT", "/api/permissions/tags/tag-"+tag, `{"configure":"^mine","write":"^mine","read":"^mine"}`)
+		as[tag] = g.As("tag-"+tag, "p")
 	}
 	for _, c := range []struct {
 		method, path, body                                    string
@@ -34,43 +36,43 @@ func TestTags(t *testing.T) {
 		{"GET", "/api/health/checks/alarms", "", 200, 200, 401, 401, 401},
 	} {
 		for i, want := range []int{c.administrator, c.monitoring, c.policymaker, c.manager, c.none} {
-			if status, answer := as[tags[i]].ask(t, c.method, c.path, c.body); status != want {
+			if status, answer := as[tags[i]].Call(t, c.method, c.path, c.body); status != want {
 				t.Errorf("%s %s as %s: %d %s, want %d", c.method, c.path, tags[i], status, answer, want)
 			}
 		}
 	}
 	for _, tag := range tags[:4] {
-		as[tag].must(t, "PUT", "/api/queues/tags/mine-"+tag, "{}")
+		as[tag].Must(t, "PUT", "/api/queues/tags/mine-"+tag, "{}")
 	}
-	vhosts := get[[]object](t, as["management"], "/api/vhosts")
+	vhosts := harness.Get[[]object](t, as["management"], "/api/vhosts")
 	if len(vhosts) != 1 || vhosts[0]["name"] != "tags" {
 		t.Errorf("the tenants of a manager: %v", vhosts)
 	}
-	if all := get[[]object](t, as["monitoring"], "/api/vhosts"); len(all) < 3 {
+	if all := harness.Get[[]object](t, as["monitoring"], "/api/vhosts"); len(all) < 3 {
 		t.Errorf("the tenants of a monitor: %v", all)
 	}
-	for _, q := range get[[]object](t, as["management"], "/api/queues") {
+	for _, q := range harness.Get[[]object](t, as["management"], "/api/queues") {
 		if q["vhost"] != "tags" {
 			t.Errorf("a manager sees %v", q["name"])
 		}
 	}
 	// Others' connections are not a manager's to see or to close.
 	conn, _ := shared.DialAMQP(t)
-	for _, x := range get[[]object](t, as["management"], "/api/connections") {
+	for _, x := range harness.Get[[]object](t, as["management"], "/api/connections") {
 		t.Errorf("a manager sees the connection %v", x["name"])
 	}
-	if all := get[[]object](t, as["monitoring"], "/api/connections"); len(all) == 0 {
+	if all := harness.Get[[]object](t, as["monitoring"], "/api/connections"); len(all) == 0 {
 		t.Error("a monitor sees no connection")
 	}
-	if status, _ := as["monitoring"].ask(t, "DELETE", "/api/connections/username/guest", ""); status != 401 {
+	if status, _ := as["monitoring"].Call(t, "DELETE", "/api/connections/username/guest", ""); status != 401 {
 		t.Errorf("a monitor closed connections: %d", status)
 	}
 	if conn.IsClosed() {
 		t.Error("the connection is closed")
 	}
-	g.must(t, "DELETE", "/api/vhosts/tags", "")
-	g.must(t, "DELETE", "/api/vhosts/more", "")
+	g.Must(t, "DELETE", "/api/vhosts/tags", "")
+	g.Must(t, "DELETE", "/api/vhosts/more", "")
 	for _, tag := range tags {
-		g.must(t, "DELETE", "/api/users/tag-"+tag, "")
+		g.Must(t, "DELETE", "/api/users/tag-"+tag, "")
 	}
 }

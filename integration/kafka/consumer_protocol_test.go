@@ -2,10 +2,8 @@ package kafka
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"testing"
@@ -205,17 +203,11 @@ func TestConsumerProtocolSharesPartitions(t *testing.T) {
 // checkHTTP checks that the HTTP API shows members with the same number of partitions each.
 func (g *watchedGroup) checkHTTP(members, partitions int) {
 	g.t.Helper()
-	req, err := http.NewRequestWithContext(g.ctx, http.MethodGet, "http://"+shared.HTTP+"/api/kafka-groups/%2F/"+g.name, nil)
-	must(g.t, err)
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	must(g.t, err)
-	defer resp.Body.Close()
 	var got struct {
 		Type    string
 		Members []struct{ Assignment map[string][]int32 } `json:"member_details"`
 	}
-	must(g.t, json.NewDecoder(resp.Body).Decode(&got))
+	shared.API().Get(g.t, "kafka-groups/%2F/"+g.name, &got)
 	if got.Type != "consumer" || len(got.Members) != members || len(got.Members[0].Assignment[g.name]) != partitions {
 		g.t.Errorf("HTTP API: got %+v, want type consumer and %d members with %d partitions", got, members, partitions)
 	}

@@ -3,7 +3,6 @@ package kafka
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -509,12 +508,7 @@ func TestShareGroupPolicy(t *testing.T) {
 	m := f.newMember()
 	m.wantNothing()
 	policy := fmt.Sprintf(`{"pattern": "/%s/", "definition": {"dead-letter-exchange": "", "dead-letter-routing-key": %q, "max-length": 0, "overflow": "reject-publish"}}`, f.group, dead)
-	req, err := http.NewRequestWithContext(f.ctx, http.MethodPut, "http://guest:guest@"+shared.HTTP+"/api/policies/%2F/"+f.group, strings.NewReader(policy))
-	must(t, err)
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
-	must(t, resp.Body.Close())
+	shared.API().Must(t, http.MethodPut, "policies/%2F/"+f.group, policy)
 	f.produce(0, 2)
 	m.wantRecords("0/0#1 0/1#1")
 	f.want("ack", m.ack(0, 1, accept, reject), nil)
@@ -524,15 +518,12 @@ func TestShareGroupPolicy(t *testing.T) {
 		t.Errorf("got dead letter %q, want 1", d.Body)
 	}
 
-	resp, err = http.Get("http://guest:guest@" + shared.HTTP + "/api/consumers")
-	must(t, err)
-	defer resp.Body.Close()
 	type consumer struct {
 		Protocol string
 		Queue    struct{ Name string }
 	}
 	var consumers []consumer
-	must(t, json.NewDecoder(resp.Body).Decode(&consumers))
+	shared.API().Get(t, "consumers", &consumers)
 	if name := "$share/" + f.group + "/" + f.topic; !slices.ContainsFunc(consumers, func(c consumer) bool { return c.Protocol == "kafka" && c.Queue.Name == name }) {
 		t.Errorf("the HTTP API lists consumers %+v, want a Kafka consumer of %s", consumers, name)
 	}

@@ -2,10 +2,8 @@ package kafka
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"testing"
 	"time"
 
@@ -266,10 +264,7 @@ func TestCleanupPolicyInHTTPAPI(t *testing.T) {
 	}
 	for policy, want := range map[string]info{"delete": {60000, false}, "compact": {-1, true}, "compact,delete": {60000, true}} {
 		topic := configuredTopic(limited(t), t, admin(t, shared), "cleanup.policy", policy, "retention.ms", "60000")
-		resp, err := http.Get("http://guest:guest@" + shared.HTTP + "/api/topics/%2F/" + topic)
-		must(t, err)
-		var got info
-		must(t, errors.Join(json.NewDecoder(resp.Body).Decode(&got), resp.Body.Close()))
+		got := harness.Get[info](t, shared.API(), "topics/%2F/"+topic)
 		if got != want {
 			t.Errorf("topic with cleanup.policy=%s: got %+v, want %+v", policy, got, want)
 		}

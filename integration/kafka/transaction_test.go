@@ -2,13 +2,11 @@ package kafka
 
 import (
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"net/http"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -319,27 +317,12 @@ func TestTransactionalIDsAreLimitedAndExpire(t *testing.T) {
 	must(t, second.init(1000))
 }
 
-// callAPI sends a request to the shared node's HTTP API, and decodes the response unless out is nil.
-func callAPI(t *testing.T, user, method, path, body string, out any) (status int) {
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+shared.HTTP+"/api/"+path, strings.NewReader(body))
-	must(t, err)
-	req.SetBasicAuth(user, "guest")
-	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
-	defer resp.Body.Close()
-	if out != nil {
-		must(t, json.NewDecoder(resp.Body).Decode(out))
-	}
-	return resp.StatusCode
-}
-
 // producerOfNewUser returns a producer of a new management user who may write the matching names.
 func producerOfNewUser(t *testing.T, id, write string) (p *rawProducer, user string) {
 	t.Helper()
 	user = harness.Name("user")
-	callAPI(t, "guest", "PUT", "users/"+user, `{"password":"guest","tags":"management"}`, nil)
-	callAPI(t, "guest", "PUT", "permissions/%2F/"+user, fmt.Sprintf(`{"configure":".*","read":".*","write":%q}`, write), nil)
+	shared.API().Must(t, "PUT", "users/"+user, `{"password":"guest","tags":"management"}`)
+	shared.API().Must(t, "PUT", "permissions/%2F/"+user, fmt.Sprintf(`{"configure":".*","read":".*","write":%q}`, write))
 	p = newProducer(t, shared, id)
 	p.request(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 	must(t, kerr.ErrorForCode(p.request(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00guest")}).(*kmsg.SASLAuthenticateResponse).ErrorCode))
@@ -370,7 +353,7 @@ func TestTransactionalIDBelongsToItsUser(t *testing.T) {
 	must(t, owner.end(true))
 
 	must(t, owner.write(topic, "orphan"))
-	callAPI(t, "guest", "DELETE", "users/"+ownerName, "", nil)
+	shared.API().Must(t, "DELETE", "users/"+ownerName, "")
 	must(t, newProducer(t, shared, id).init(1000))
 	wantCommitted(t, shared, topic, "one")
 }
@@ -397,12 +380,12 @@ func TestAdministratorAbortsATransaction(t *testing.T) {
 		{"guest", "POST", at + "/abort?started_at=1", http.StatusBadRequest},
 		{"guest", "POST", at + "-missing/abort", http.StatusNotFound},
 	} {
-		if got := callAPI(t, refused.user, refused.method, refused.path, "", nil); got != refused.want {
+		if got, _ := shared.API().As(refused.user, "guest").Call(t, refused.method, refused.path, nil); got != refused.want {
 			t.Errorf("%s %s as %s: got %d, want %d", refused.method, refused.path, refused.user, got, refused.want)
 		}
 	}
 	var shown struct{ Partitions map[string][]int32 }
-	callAPI(t, "guest", "GET", at, "", &shown)
+	shared.API().Get(t, at, &shown)
 	if !slices.Equal(shown.Partitions[topic], []int32{0}) {
 		t.Errorf("partitions of the transaction = %v, want 0 of %s", shown.Partitions, topic)
 	}
@@ -412,7 +395,7 @@ func TestAdministratorAbortsATransaction(t *testing.T) {
 			ID string `json:"transactional_id"`
 		} `json:"open_transaction"`
 	}
-	callAPI(t, "guest", "GET", "topics/%2F/"+topic, "", &waiting)
+	shared.API().Get(t, "topics/%2F/"+topic, &waiting)
 	if waiting.Open.ID != p.id {
 		t.Errorf("the topic waits for %q, want %q", waiting.Open.ID, p.id)
 	}

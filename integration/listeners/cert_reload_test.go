@@ -209,7 +209,7 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 	if err := useAll(all); err != nil {
 		t.Errorf("traffic afterwards: %v", err)
 	}
-	metrics := string(get(t, b.HTTP, "/metrics"))
+	metrics := b.Metrics(t)
 	for _, want := range []string{`trivium_tls_reloads_total{result="kept"} 1`, "trivium_tls_certificate_expiry_timestamp_seconds 1.", `trivium_listener_connections{listener="kafka/ssl"} 250`} {
 		if !strings.Contains(metrics, want) {
 			t.Errorf("/metrics lacks %s", want)

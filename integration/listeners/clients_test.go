@@ -82,13 +82,8 @@ func TestClientsOverEveryListener(t *testing.T) {
 	}
 	t.Run("Kafka", func(t *testing.T) { kafkaOverTLS(t, a, at, large) })
 	t.Run("HTTP", func(t *testing.T) {
-		client := http.Client{Transport: &http.Transport{TLSClientConfig: a.Trust()}}
-		resp, err := client.Get("https://" + at.HTTP + "/health/ready")
-		harness.Must(t, err)
-		defer resp.Body.Close()
-		if resp.StatusCode != 200 {
-			t.Errorf("HTTP status %d, want 200", resp.StatusCode)
-		}
+		api := harness.API{URL: "https://" + at.HTTP, Transport: &http.Transport{TLSClientConfig: a.Trust()}}
+		api.Expect(t, http.StatusOK, http.MethodGet, "/health/ready", nil)
 	})
 	t.Run("mqtt.js", func(t *testing.T) {
 		harness.NeedNode(t, "mqtt")

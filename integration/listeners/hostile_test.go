@@ -18,20 +18,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-func get(t *testing.T, addr, path string) []byte {
-	t.Helper()
-	resp, err := http.Get("http://" + addr + path)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	return body
-}
-
 // metric is the value of one line of /metrics.
 func metric(t *testing.T, addr, name string) float64 {
 	t.Helper()
-	for line := range strings.Lines(string(get(t, addr, "/metrics"))) {
+	for line := range strings.Lines(harness.Addresses{HTTP: addr}.Metrics(t)) {
 		if rest, ok := strings.CutPrefix(line, name+" "); ok {
 			v, err := strconv.ParseFloat(strings.TrimSpace(rest), 64)
 			harness.Must(t, err)
@@ -234,14 +224,10 @@ func TestOneAddressCannotLockOutOthers(t *testing.T) {
 		}
 	}
 	client := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: harness.Timeout}
-	web := http.Client{Transport: &http.Transport{DialContext: client.DialContext}, Timeout: harness.Timeout}
-	defer web.CloseIdleConnections()
-	resp, err := web.Get("http://" + b.HTTP + "/health/ready")
-	harness.Must(t, err)
-	_ = resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		t.Errorf("health: %s", resp.Status)
-	}
+	transport := &http.Transport{DialContext: client.DialContext}
+	defer transport.CloseIdleConnections()
+	web := harness.API{URL: "http://" + b.HTTP, Transport: transport, Timeout: harness.Timeout}
+	web.Expect(t, http.StatusOK, http.MethodGet, "/health/ready", nil)
 	c, err := client.Dial("tcp", b.MQTT)
 	harness.Must(t, err)
 	defer func() { _ = c.Close() }()

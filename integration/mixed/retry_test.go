@@ -2,7 +2,6 @@ package mixed
 
 import (
 	"encoding/json"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -30,24 +29,10 @@ type deliveryState struct {
 	OrderBy  string `json:"order_by"`
 }
 
-// httpAs sends a request as a user whose password is its name.
-func httpAs(t testing.TB, b *harness.Broker, user, method, path string) (status int, body []byte) {
-	t.Helper()
-	req, err := http.NewRequest(method, "http://"+b.HTTP+path, nil)
-	harness.Must(t, err)
-	req.SetBasicAuth(user, user)
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	body, err = io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	return resp.StatusCode, body
-}
-
 func queueState(t testing.TB, b *harness.Broker, name string) (s deliveryState) {
 	t.Helper()
-	_, body := httpAs(t, b, "guest", http.MethodGet, "/api/queues/%2F/"+url.PathEscape(name))
-	harness.Must(t, json.Unmarshal(body, &s))
+	_, body := b.API().Call(t, http.MethodGet, "/api/queues/%2F/"+url.PathEscape(name), nil)
+	harness.Must(t, json.Unmarshal([]byte(body), &s))
 	return s
 }
 
@@ -100,7 +85,7 @@ func TestDelayedRetry(t *testing.T) {
 			wantPull(t, ch, kind, "next")
 			awaitState(t, b, kind, deliveryState{Messages: 3, Unacked: 2, Delayed: 1})
 		}
-		if _, page := httpAs(t, b, "guest", http.MethodGet, "/metrics/per-object"); !strings.Contains(string(page), `trivium_queue_messages_delayed{queue="failed",vhost="/"} 1`) {
+		if _, page := b.API().Call(t, http.MethodGet, "/metrics/per-object", nil); !strings.Contains(page, `trivium_queue_messages_delayed{queue="failed",vhost="/"} 1`) {
 			t.Error("the metrics lack the delayed message")
 		}
 	})
@@ -289,7 +274,7 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 
 	admin(t, b.Addresses, "user", "add", "reader", "reader", "--tags", "management")
 	admin(t, b.Addresses, "permission", "set", "reader", "^$", ".*", ".*")
-	if status, _ := httpAs(t, b, "reader", http.MethodPost, "/api/queues/%2F/"+queue+"/pause"); status != http.StatusUnauthorized && status != http.StatusForbidden {
+	if status, _ := b.API().As("reader", "reader").Call(t, http.MethodPost, "/api/queues/%2F/"+queue+"/pause", nil); status != http.StatusUnauthorized && status != http.StatusForbidden {
 		t.Errorf("pausing without the configure permission: status %d, want a refusal", status)
 	}
 	admin(t, b.Addresses, "queue", "pause", queue)
@@ -319,9 +304,9 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 	awaitState(t, b, queue, deliveryState{Messages: 2, Ready: 2, Paused: true})
 	wantPull(t, ch, queue, "")
 
-	_, definitions := httpAs(t, b, "guest", http.MethodGet, "/api/definitions")
+	_, definitions := b.API().Call(t, http.MethodGet, "/api/definitions", nil)
 	file := filepath.Join(t.TempDir(), "definitions.json")
-	harness.Must(t, os.WriteFile(file, definitions, 0o600))
+	harness.Must(t, os.WriteFile(file, []byte(definitions), 0o600))
 	copied := harness.Start(t)
 	admin(t, copied.Addresses, "definitions", "import", file)
 	awaitState(t, copied, queue, deliveryState{Paused: true})

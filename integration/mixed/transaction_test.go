@@ -2,8 +2,6 @@ package mixed
 
 import (
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -55,23 +53,6 @@ func beginTransaction(t *testing.T, k *kgo.Client, topics []string, values ...st
 	}
 }
 
-// callAPI returns the body of a successful HTTP request.
-func callAPI(t *testing.T, at harness.Addresses, method, path, body string) string {
-	t.Helper()
-	req, err := http.NewRequestWithContext(within(t), method, "http://"+at.HTTP+path, strings.NewReader(body))
-	harness.Must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	content, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode >= 300 {
-		t.Fatalf("%s %s: got %d %s, %v, want success", method, path, resp.StatusCode, content, err)
-	}
-	return string(content)
-}
-
 // A valueReader returns the next value that a consumer receives.
 type valueReader func() string
 
@@ -117,9 +98,9 @@ func testAllConsumersSeeOnlyCommitted(t *testing.T, at, backend harness.Addresse
 	_, err := ch.QueueDeclare("events", true, false, false, false, amqp.Table{"x-queue-type": "stream"})
 	harness.Must(t, err)
 	for _, topic := range []string{"prices", "tasks"} {
-		callAPI(t, backend, "PUT", "/api/topics/%2F/"+topic, `{"partitions": 1}`)
+		backend.API().Must(t, "PUT", "/api/topics/%2F/"+topic, `{"partitions": 1}`)
 	}
-	callAPI(t, backend, "PUT", "/api/routes/%2F/prices", `{"topic": "prices", "template": "routed/prices"}`)
+	backend.API().Must(t, "PUT", "/api/routes/%2F/prices", `{"topic": "prices", "template": "routed/prices"}`)
 	harness.Declare(t, ch, "shared")
 
 	committed := kgo.FetchIsolationLevel(kgo.ReadCommitted())
@@ -194,7 +175,7 @@ func testOpenTransactionHoldsUpQueueOnly(t *testing.T, at, backend harness.Addre
 	if at == backend { // only the leader has the metric
 		harness.Wait(t, harness.Timeout, "a metric names the transaction", func() bool {
 			const want = `trivium_topic_open_transaction_messages{topic="held",transactional_id="holder",vhost="/"} 2`
-			return strings.Contains(callAPI(t, at, "GET", "/metrics", ""), want)
+			return strings.Contains(at.API().Must(t, "GET", "/metrics", ""), want)
 		})
 	}
 

@@ -5,7 +5,6 @@ package monitoring
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"math"
 	"net/http"
 	"net/url"
@@ -23,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -55,7 +55,7 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	t.Parallel()
 	harness.NeedProgram(t, "prometheus")
 	ca := harness.NewAuthority(t)
-	args := append(harness.StartS3(t).Args(), "--tiered-storage-enabled", "--tls-client-crl", ca.Revoke())
+	args := append(s3server.Start(t).Args(), "--tiered-storage-enabled", "--tls-client-crl", ca.Revoke())
 	b, _ := harness.StartSecure(t, ca, args...)
 	harness.ExpectOutput(t, 0, []string{"user", "add", "prometheus", "secret", "--tags", "monitoring", "--url", "http://" + b.HTTP})
 	prometheus := startPrometheus(t, b.HTTP)
@@ -157,16 +157,16 @@ func dashboardQueries(t *testing.T) (queries []string) {
 
 // hasData returns an error unless query yields at least one number.
 func hasData(prometheus, query string) error {
-	resp, err := http.PostForm("http://"+prometheus+"/api/v1/query", url.Values{"query": {query}})
+	api := harness.API{URL: "http://" + prometheus}
+	resp, err := api.Send(http.MethodGet, "v1/query?query="+url.QueryEscape(query), nil)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
 	var reply struct {
 		Error string
 		Data  struct{ Result []struct{ Value [2]any } }
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&reply); err != nil {
+	if err := json.Unmarshal([]byte(resp.Body), &reply); err != nil {
 		return err
 	}
 	for _, series := range reply.Data.Result {
@@ -179,14 +179,11 @@ func hasData(prometheus, query string) error {
 
 // checkDocumented checks that docs/reference/metrics.md names every per-object metric.
 func checkDocumented(t *testing.T, address string) {
-	resp, err := http.Get("http://prometheus:secret@" + address + "/metrics/per-object")
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	page, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
+	api := harness.API{URL: "http://" + address, User: "prometheus", Password: "secret"}
+	page := api.Must(t, http.MethodGet, "/metrics/per-object", nil)
 	doc := read(t, "../../docs/reference/metrics.md")
-	for _, m := range regexp.MustCompile(`# TYPE (\w+)`).FindAllSubmatch(page, -1) {
-		if !strings.Contains(doc, "`"+string(m[1])+"`") {
+	for _, m := range regexp.MustCompile(`# TYPE (\w+)`).FindAllStringSubmatch(page, -1) {
+		if !strings.Contains(doc, "`"+m[1]+"`") {
 			t.Errorf("docs/reference/metrics.md does not describe %s", m[1])
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -25,7 +24,7 @@ func heap() int64 {
 // An announced packet length allocates no memory until the data arrives, before or after
 // CONNECT.
 func TestAnnouncedLengths(t *testing.T) {
-	n := harness.InProcess(t, mqtt.Limits{})
+	n := inProcess(t, mqtt.Limits{})
 	topic := name("t")
 	sub := open(t, n, clean(wire.V5))
 	sub.subscribe(wire.Filter{Name: topic, QoS: 1})
@@ -75,7 +74,7 @@ func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 // A stalled subscriber uses bounded memory and does not block other clients.
 func TestSubscriberThatDoesNotRead(t *testing.T) {
 	slow.Skip(t)
-	n := harness.InProcess(t, mqtt.Limits{})
+	n := inProcess(t, mqtt.Limits{})
 	topic := name("t")
 	stuck := open(t, n, clean(wire.V5))
 	stuck.subscribe(wire.Filter{Name: topic, QoS: 0})

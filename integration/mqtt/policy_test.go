@@ -13,16 +13,7 @@ import (
 
 func setLimit(t *testing.T, at harness.Addresses, path, value string) {
 	t.Helper()
-	req, err := http.NewRequest(http.MethodPut, "http://"+at.HTTP+"/api/"+path, strings.NewReader(`{"value": `+value+`}`))
-	must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	req.Header.Set("Content-Type", "application/json")
-	res, err := http.DefaultClient.Do(req)
-	must(t, err)
-	must(t, res.Body.Close())
-	if res.StatusCode >= http.StatusMultipleChoices {
-		t.Fatalf("PUT %s: got status %d", path, res.StatusCode)
-	}
+	at.API().Must(t, http.MethodPut, path, `{"value": `+value+`}`)
 }
 
 func TestMaximumSessionExpiryAppliesToAllVersions(t *testing.T) {

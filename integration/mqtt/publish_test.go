@@ -169,7 +169,7 @@ func TestReceiveMaximum(t *testing.T) {
 // 3.3.4-9: more than the node's Receive Maximum ends the connection. The binary
 // allows too much for a test to exceed for certain.
 func TestReceiveMaximumExceeded(t *testing.T) {
-	n := harness.InProcess(t, mqtt.Limits{ReceiveMaximum: 1})
+	n := inProcess(t, mqtt.Limits{ReceiveMaximum: 1})
 	keep := open(t, n, v5("keep"))
 	keep.subscribe(wire.Filter{Name: "t", QoS: 1})
 	over := open(t, n, clean(wire.V5))

@@ -128,16 +128,7 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 		{"permissions/other/device", `{"configure":".*","write":".*","read":".*"}`},
 		{"topic-permissions/other/device", `{"exchange":"amq.topic","write":"^$","read":"^\\$SYS\\.(broker|clients\\.own)\\."}`},
 	} {
-		req, err := http.NewRequest(http.MethodPut, "http://"+b.HTTP+"/api/"+put[0], strings.NewReader(put[1]))
-		must(t, err)
-		req.SetBasicAuth("guest", "guest")
-		req.Header.Set("Content-Type", "application/json")
-		res, err := http.DefaultClient.Do(req)
-		must(t, err)
-		must(t, res.Body.Close())
-		if res.StatusCode >= 300 {
-			t.Fatalf("PUT %s: got %s, want success", put[0], res.Status)
-		}
+		b.API().Must(t, http.MethodPut, put[0], put[1])
 	}
 	device := func(id string) *peer {
 		req := v5(id)

@@ -78,7 +78,7 @@ func TestBarredUserCannotWriteMQTTTopic(t *testing.T) {
 			}
 		},
 		"HTTP": func(t *testing.T, door string) {
-			status := dev.request(t, http.MethodPost, "exchanges/%2F/amq.default/publish",
+			status, _ := dev.api().Call(t, http.MethodPost, "exchanges/%2F/amq.default/publish",
 				object{"routing_key": door + "/cmd", "payload": "forbidden", "payload_encoding": "string", "properties": object{}})
 			if status != http.StatusOK {
 				t.Errorf("publish: got status %d, want 200", status)

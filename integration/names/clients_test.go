@@ -3,9 +3,7 @@
 package names
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"os"
@@ -47,32 +45,13 @@ type object = map[string]any
 // the same pattern for write and read at amq.topic.
 func newUser(t *testing.T, name, resources, topics string) user {
 	t.Helper()
-	put(t, "users/"+name, object{"password": name, "tags": "management"})
-	put(t, "permissions/%2F/"+name, object{"configure": resources, "write": resources, "read": resources})
-	put(t, "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": topics, "read": topics})
+	full.api().Must(t, http.MethodPut, "users/"+name, object{"password": name, "tags": "management"})
+	full.api().Must(t, http.MethodPut, "permissions/%2F/"+name, object{"configure": resources, "write": resources, "read": resources})
+	full.api().Must(t, http.MethodPut, "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": topics, "read": topics})
 	return user(name)
 }
 
-func put(t *testing.T, path string, body object) {
-	t.Helper()
-	if status := full.request(t, http.MethodPut, path, body); status >= 300 {
-		t.Fatalf("PUT %s: got status %d, want success", path, status)
-	}
-}
-
-func (u user) request(t *testing.T, method, path string, body object) (status int) {
-	t.Helper()
-	text, err := json.Marshal(body)
-	harness.Must(t, err)
-	req, err := http.NewRequestWithContext(limited(t), method, "http://"+shared.HTTP+"/api/"+path, bytes.NewReader(text))
-	harness.Must(t, err)
-	req.SetBasicAuth(string(u), string(u))
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	return resp.StatusCode
-}
+func (u user) api() harness.API { return shared.API().As(string(u), string(u)) }
 
 // refusal returns err if it says that access is refused or the object does not
 // exist, and fails the test on any other error.

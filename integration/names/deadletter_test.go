@@ -2,11 +2,9 @@ package names
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -27,42 +25,24 @@ func ownBroker(t *testing.T, args ...string) *harness.Broker {
 	return b
 }
 
-// metric returns the value of a series, or 0 if it is missing.
-func metric(t *testing.T, series string) int {
-	t.Helper()
-	resp, err := http.Get("http://" + shared.HTTP + "/metrics")
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	page, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	for line := range strings.Lines(string(page)) {
-		if value, ok := strings.CutPrefix(line, series+" "); ok {
-			n, err := strconv.Atoi(strings.TrimSpace(value))
-			harness.Must(t, err)
-			return n
-		}
-	}
-	return 0
-}
-
 const deniedDeadLetters = "trivium_dead_letters_denied_total"
 
 func awaitMetric(t *testing.T, series string, want int) {
 	t.Helper()
-	harness.Wait(t, harness.Timeout, fmt.Sprintf("%s is %d", series, want), func() bool { return metric(t, series) == want })
+	harness.Wait(t, harness.Timeout, fmt.Sprintf("%s is %d", series, want), func() bool { return int(shared.MetricOrZero(t, series)) == want })
 }
 
 // grant sets a user's write permission, and allows it to configure and read everything.
 func (u user) grant(t *testing.T, write string) {
 	t.Helper()
-	put(t, "permissions/%2F/"+string(u), object{"configure": ".*", "write": write, "read": ".*"})
+	full.api().Must(t, http.MethodPut, "permissions/%2F/"+string(u), object{"configure": ".*", "write": write, "read": ".*"})
 }
 
 // unlimitedUser creates a user with all permissions and no topic permission.
 func unlimitedUser(t *testing.T) user {
 	t.Helper()
 	name := harness.Name("app")
-	put(t, "users/"+name, object{"password": name, "tags": "management"})
+	full.api().Must(t, http.MethodPut, "users/"+name, object{"password": name, "tags": "management"})
 	user(name).grant(t, ".*")
 	return user(name)
 }
@@ -93,7 +73,7 @@ func TestDeadLetterNeedsWriteOnSharedName(t *testing.T) {
 
 	u.grant(t, ".*")
 	equal(t, "queue payroll with the permission", worker.await(t, "raise"), "salary", "raise")
-	if got := metric(t, deniedDeadLetters); got != 1 {
+	if got := int(shared.MetricOrZero(t, deniedDeadLetters)); got != 1 {
 		t.Errorf("%s = %d, want 1", deniedDeadLetters, got)
 	}
 	if got := b.Discards(t); len(got) > 0 {
@@ -157,7 +137,7 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 			send("before")
 			expect("before")
 
-			denied := metric(t, deniedDeadLetters)
+			denied := int(shared.MetricOrZero(t, deniedDeadLetters))
 			u.grant(t, notTopic)
 			send("kept")
 			awaitMetric(t, deniedDeadLetters, denied+1)
@@ -173,7 +153,7 @@ func TestDeadLettersFollowCurrentPermissionsOfDeclarer(t *testing.T) {
 // expireByPolicy has the messages of a queue expire at once to amq.topic.
 func expireByPolicy(t *testing.T, queue, key string) {
 	t.Helper()
-	put(t, "policies/%2F/"+queue, object{"pattern": "^" + queue + "$", "definition": object{
+	full.api().Must(t, http.MethodPut, "policies/%2F/"+queue, object{"pattern": "^" + queue + "$", "definition": object{
 		"message-ttl": 0, "dead-letter-exchange": "amq.topic", "dead-letter-routing-key": key,
 	}})
 }
@@ -183,11 +163,11 @@ func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
 	ownBroker(t)
 	u, device := unlimitedUser(t), full.subscriber(t, "door", true)
 	u.grant(t, notTopic)
-	put(t, "policies/%2F/dead", object{"pattern": "workers", "definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"}})
+	full.api().Must(t, http.MethodPut, "policies/%2F/dead", object{"pattern": "workers", "definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"}})
 	harness.Must(t, full.produce(t, "jobs", "first"))
 	consumer := u.kafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	harness.Wait(t, harness.Timeout, "the share group exists", func() bool {
-		return full.request(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs", nil) == http.StatusOK
+		return full.api().Status(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs") == http.StatusOK
 	})
 	harness.Must(t, full.produce(t, "jobs", "open"))
 	records, err := harness.Records(limited(t), consumer, 1)
@@ -205,7 +185,7 @@ func TestDeadLettersOfDeletedDeclarerWaitForNextDeclarer(t *testing.T) {
 	ownBroker(t)
 	u, device := unlimitedUser(t), full.subscriber(t, "door", true)
 	harness.Must(t, u.declare(t, "source", expireTo("amq.topic", "door")))
-	full.request(t, http.MethodDelete, "users/"+string(u), nil)
+	full.api().Call(t, http.MethodDelete, "users/"+string(u), nil)
 	harness.Must(t, full.enqueue(t, "source", "kept"))
 	awaitMetric(t, deniedDeadLetters, 1)
 
@@ -299,7 +279,7 @@ func TestPolicyNeedsPermissionsOfItsAuthor(t *testing.T) {
 			author.grant(t, notTopic)
 			author.setPolicy(t, target, object{c.key: c.value})
 
-			denied := metric(t, deniedDeadLetters)
+			denied := int(shared.MetricOrZero(t, deniedDeadLetters))
 			want := []string{"marker"}
 			send("door", "denied")
 			if c.queue != nil {
@@ -343,7 +323,7 @@ func TestPolicyNeedsWriteOfItsAuthorOnSharedName(t *testing.T) {
 	awaitMetric(t, deniedDeadLetters, 1)
 
 	// An administrator's policy has the operator's rights, whatever its own permissions are.
-	put(t, "users/"+string(author), object{"password": string(author), "tags": "administrator"})
+	full.api().Must(t, http.MethodPut, "users/"+string(author), object{"password": string(author), "tags": "administrator"})
 	author.setPolicy(t, "source", definition)
 	equal(t, "queue payroll", worker.await(t, "raise"), "raise")
 }
@@ -352,14 +332,14 @@ func TestPolicyNeedsWriteOfItsAuthorOnSharedName(t *testing.T) {
 func policymaker(t *testing.T) user {
 	t.Helper()
 	u := unlimitedUser(t)
-	put(t, "users/"+string(u), object{"password": string(u), "tags": "policymaker"})
+	full.api().Must(t, http.MethodPut, "users/"+string(u), object{"password": string(u), "tags": "policymaker"})
 	return u
 }
 
 // setPolicy sets a policy for the queue or exchange of a name.
 func (u user) setPolicy(t *testing.T, name string, definition object) {
 	t.Helper()
-	status := u.request(t, http.MethodPut, "policies/%2F/"+name, object{"pattern": "^" + name + "$", "definition": definition})
+	status, _ := u.api().Call(t, http.MethodPut, "policies/%2F/"+name, object{"pattern": "^" + name + "$", "definition": definition})
 	if status >= 300 {
 		t.Fatalf("setting policy %s: got status %d, want success", name, status)
 	}

@@ -1,7 +1,6 @@
 package names
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -280,7 +279,7 @@ func (h *history) alterConfig() {
 }
 
 func (h *history) putTopic() {
-	put(h.t, "topics/%2F/"+h.name, object{"retention_ms": -1})
+	full.api().Must(h.t, http.MethodPut, "topics/%2F/"+h.name, object{"retention_ms": -1})
 	h.exists = true
 	h.permanent = true
 }
@@ -365,18 +364,6 @@ func (h *history) checkRecords() {
 	equal(h.t, "records after "+h.step, got, h.log...)
 }
 
-// getJSON decodes the response of the HTTP API to the full user.
-func getJSON(t *testing.T, path string, out any) {
-	t.Helper()
-	resp, err := http.Get("http://guest:guest@" + shared.HTTP + "/api/" + path)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		t.Fatalf("GET %s: got status %d, want 200", path, resp.StatusCode)
-	}
-	harness.Must(t, json.NewDecoder(resp.Body).Decode(out))
-}
-
 func TestGroupMemberWithoutOffsetsKeepsTopic(t *testing.T) {
 	name := harness.Name("orders/eu")
 	harness.Must(t, full.enqueue(t, name, "order"))
@@ -398,13 +385,13 @@ func TestDeletionPreviewStatesWhatIsLost(t *testing.T) {
 	check := func(want object) {
 		t.Helper()
 		var got object
-		getJSON(t, "queues/%2F/"+name+"/deletion", &got)
+		shared.API().Get(t, "queues/%2F/"+name+"/deletion", &got)
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("preview: got %v, want %v", got, want)
 		}
 	}
 	check(object{"topic": name, "deletes_topic": true, "bindings": 1, "log_messages": 2, "messages": 1, "consumers": 0})
-	put(t, "topics/%2F/"+name, object{})
+	full.api().Must(t, http.MethodPut, "topics/%2F/"+name, object{})
 	check(object{"topic": name, "deletes_topic": false, "bindings": 0, "log_messages": 2, "messages": 1, "consumers": 0})
 }
 
@@ -416,27 +403,21 @@ func TestPutSetsRetentionOfExistingTopic(t *testing.T) {
 	for _, name := range []string{topic, queue} {
 		path := "topics/%2F/" + name
 		for _, want := range []time.Duration{time.Hour, 30 * 24 * time.Hour, -time.Millisecond} {
-			put(t, path, object{"retention_ms": want.Milliseconds()})
-			put(t, path, object{}) // changes nothing
+			full.api().Must(t, http.MethodPut, path, object{"retention_ms": want.Milliseconds()})
+			full.api().Must(t, http.MethodPut, path, object{}) // changes nothing
 			var got struct {
 				Retention int64 `json:"retention_ms"`
 			}
-			getJSON(t, path, &got)
+			shared.API().Get(t, path, &got)
 			if overKafka := retention(t, name); got.Retention != want.Milliseconds() || overKafka != want {
 				t.Errorf("retention of %s: got %d ms over HTTP and %v over Kafka, want %v", name, got.Retention, overKafka, want)
 			}
 		}
 	}
 
-	req, err := http.NewRequest(http.MethodPut, "http://guest:guest@"+shared.HTTP+"/api/topics/%2F/"+topic, strings.NewReader(`{"retention_ms":1}`))
-	harness.Must(t, err)
-	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("If-None-Match", "*")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	if got := retention(t, topic); resp.StatusCode != http.StatusBadRequest || got >= 0 {
-		t.Errorf("PUT with If-None-Match: got status %d and retention %v, want 400 and unlimited", resp.StatusCode, got)
+	status, _ := shared.API().With("If-None-Match", "*").Call(t, http.MethodPut, "topics/%2F/"+topic, `{"retention_ms":1}`)
+	if got := retention(t, topic); status != http.StatusBadRequest || got >= 0 {
+		t.Errorf("PUT with If-None-Match: got status %d and retention %v, want 400 and unlimited", status, got)
 	}
 }
 

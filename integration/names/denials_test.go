@@ -51,7 +51,7 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, u.declare(t, "orders", nil))
 	device := u.subscriber(t, "sensor/1", false)
-	if n := logLines(b, "permission denied") + metric(t, denials("kafka")) + metric(t, denials("mqtt")) + metric(t, denials("amqp")); n > 0 {
+	if n := logLines(b, "permission denied") + int(shared.MetricOrZero(t, denials("kafka"))) + int(shared.MetricOrZero(t, denials("mqtt"))) + int(shared.MetricOrZero(t, denials("amqp"))); n > 0 {
 		t.Fatalf("got %d denials for permitted requests, want none:\n%s", n, b.Output())
 	}
 
@@ -72,7 +72,7 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 	}
 	awaitLog(t, b, "permission denied", "kafka", "clerk", "payroll")
 	awaitLog(t, b, "permission denied", "amqp", "clerk", "configure", "payroll")
-	if kafka, amqp := metric(t, denials("kafka")), metric(t, denials("amqp")); kafka == 0 || amqp != 1 {
+	if kafka, amqp := int(shared.MetricOrZero(t, denials("kafka"))), int(shared.MetricOrZero(t, denials("amqp"))); kafka == 0 || amqp != 1 {
 		t.Errorf("got %d Kafka and %d AMQP denials, want at least 1 and exactly 1", kafka, amqp)
 	}
 	if same, all := logLines(b, "permission denied", "door"), logLines(b, "permission denied", "shop"); same != 1 || all != 10 {
@@ -82,15 +82,15 @@ func TestDenialsAreLoggedAndCountedInAllProtocols(t *testing.T) {
 
 func TestHTTPDenialsForTagOrVHostAreLoggedAndCounted(t *testing.T) {
 	b, u := ownBroker(t), unlimitedUser(t)
-	put(t, "vhosts/other", object{})
+	full.api().Must(t, http.MethodPut, "vhosts/other", object{})
 	for i, c := range []struct{ method, path, logged string }{
 		{http.MethodGet, "users", "administrator"},
 		{http.MethodDelete, "policies/%2F/p", "policymaker"},
 		{http.MethodGet, "queues/other", "other"},
 		{http.MethodDelete, "connections/username/anna", "anna"},
 	} {
-		status := u.request(t, c.method, c.path, nil)
-		if got := metric(t, denials("http")); status != http.StatusUnauthorized || got != i+1 {
+		status, _ := u.api().Call(t, c.method, c.path, nil)
+		if got := int(shared.MetricOrZero(t, denials("http"))); status != http.StatusUnauthorized || got != i+1 {
 			t.Fatalf("%s %s: got status %d and %d denials, want 401 and %d", c.method, c.path, status, got, i+1)
 		}
 		awaitLog(t, b, "permission denied", string(u), c.logged)
@@ -99,7 +99,7 @@ func TestHTTPDenialsForTagOrVHostAreLoggedAndCounted(t *testing.T) {
 
 func TestAuditLogIgnoresLogLevel(t *testing.T) {
 	b := ownBroker(t, "--log-level", "error")
-	put(t, "users/anna", object{"password": "secret", "tags": ""})
+	full.api().Must(t, http.MethodPut, "users/anna", object{"password": "secret", "tags": ""})
 	awaitLog(t, b, "audit", "PUT /api/users/anna")
 	harness.Must(t, full.declare(t, "orders", nil))
 	_, err := full.channel(t).QueueDelete("orders", false, false, false)
@@ -110,11 +110,11 @@ func TestAuditLogIgnoresLogLevel(t *testing.T) {
 func TestExportOfPasswordHashesIsAudited(t *testing.T) {
 	b := ownBroker(t)
 	for _, path := range []string{"users?columns=name,tags", "users/guest?columns=name", "definitions/%2F", "whoami"} {
-		full.request(t, http.MethodGet, path, nil)
+		full.api().Call(t, http.MethodGet, path, nil)
 	}
 	revealing := []string{"users", "users?columns=name,password_hash", "users/guest", "users/without-permissions", "definitions"}
 	for _, path := range revealing {
-		full.request(t, http.MethodGet, path, nil)
+		full.api().Call(t, http.MethodGet, path, nil)
 	}
 	awaitLog(t, b, "audit", "user.export_hashes", "guest", "/api/definitions")
 	if got := logLines(b, "user.export_hashes"); got != len(revealing) {
@@ -145,7 +145,8 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 		return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 	}
 	rewind := func(group string) int {
-		return u.request(t, http.MethodPost, "groups/%2F/"+group+"/rewind", object{"to": "start"})
+		status, _ := u.api().Call(t, http.MethodPost, "groups/%2F/"+group+"/rewind", object{"to": "start"})
+		return status
 	}
 	harness.Must(t, alter(queue))
 	harness.Must(t, alter("audit"))
@@ -153,7 +154,7 @@ func TestMovingShareGroupNeedsConfigurePermission(t *testing.T) {
 		t.Errorf("rewind with configure: got status %d, want 204", status)
 	}
 
-	put(t, "permissions/%2F/"+string(u), object{"configure": "^$", "write": ".*", "read": ".*"})
+	full.api().Must(t, http.MethodPut, "permissions/%2F/"+string(u), object{"configure": "^$", "write": ".*", "read": ".*"})
 	if status := rewind(queue); status != http.StatusUnauthorized {
 		t.Errorf("rewind without configure: got status %d, want 401", status)
 	}

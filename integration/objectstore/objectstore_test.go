@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/objectstore/objectstoretest"
 	"github.com/trivium-mq/trivium/storage/objectstore/s3"
@@ -74,13 +75,13 @@ func checkStore(t *testing.T, s objectstore.Store) {
 func TestMemoryStore(t *testing.T) { checkStore(t, objectstoretest.NewMemory()) }
 
 func TestS3(t *testing.T) {
-	server := harness.StartS3(t)
+	server := s3server.Start(t)
 	open := func(t *testing.T, bucket string) objectstore.Store {
 		s, err := s3.New(s3.Config{Bucket: bucket, Prefix: "/folder/", Endpoint: server.Endpoint})
 		harness.Must(t, err)
 		return s
 	}
-	checkStore(t, open(t, harness.S3Bucket))
+	checkStore(t, open(t, s3server.Bucket))
 	stat := func(s objectstore.Store) error {
 		_, err := s.Stat(t.Context(), "a/empty")
 		return err
@@ -90,34 +91,34 @@ func TestS3(t *testing.T) {
 
 	t.Run("wrong credentials are not shown", func(t *testing.T) {
 		t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong-secret")
-		_, err := objectstore.GetBytes(t.Context(), open(t, harness.S3Bucket), "a/empty", 1)
+		_, err := objectstore.GetBytes(t.Context(), open(t, s3server.Bucket), "a/empty", 1)
 		wantError(t, "Get", err, objectstore.ErrUnavailable)
-		if text := fmt.Sprint(err); strings.Contains(text, "wrong-secret") || strings.Contains(text, harness.S3AccessKey) {
+		if text := fmt.Sprint(err); strings.Contains(text, "wrong-secret") || strings.Contains(text, s3server.AccessKey) {
 			t.Errorf("the error shows credentials: %s", text)
 		}
 	})
 	t.Run("credentials from the shared file", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "credentials")
-		harness.Must(t, os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", harness.S3AccessKey, harness.S3SecretKey), 0o600))
+		harness.Must(t, os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", s3server.AccessKey, s3server.SecretKey), 0o600))
 		t.Setenv("AWS_ACCESS_KEY_ID", "")
 		t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 		t.Setenv("AWS_PROFILE", "")
 		t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
-		harness.Must(t, stat(open(t, harness.S3Bucket)))
+		harness.Must(t, stat(open(t, s3server.Bucket)))
 	})
 	t.Run("credentials of the container", func(t *testing.T) {
 		role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": %q, "Expiration": "2100-01-01T00:00:00Z"}`, harness.S3AccessKey, harness.S3SecretKey)
+			fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": %q, "Expiration": "2100-01-01T00:00:00Z"}`, s3server.AccessKey, s3server.SecretKey)
 		}))
 		defer role.Close()
 		t.Setenv("AWS_ACCESS_KEY_ID", "")
 		t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 		t.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
 		t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", role.URL)
-		harness.Must(t, stat(open(t, harness.S3Bucket)))
+		harness.Must(t, stat(open(t, s3server.Bucket)))
 	})
 
-	s := open(t, harness.S3Bucket)
+	s := open(t, s3server.Bucket)
 	server.Stop()
 	wantError(t, "Stat during an outage", stat(s), objectstore.ErrUnavailable)
 	server.Start()
@@ -131,9 +132,9 @@ func TestBrokenDownloadIsNotTheEndOfTheObject(t *testing.T) {
 		fmt.Fprint(w, "01234")
 	}))
 	defer server.Close()
-	t.Setenv("AWS_ACCESS_KEY_ID", harness.S3AccessKey)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", harness.S3SecretKey)
-	s, err := s3.New(s3.Config{Bucket: harness.S3Bucket, Endpoint: server.URL, Region: "us-east-1"})
+	t.Setenv("AWS_ACCESS_KEY_ID", s3server.AccessKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3server.SecretKey)
+	s, err := s3.New(s3.Config{Bucket: s3server.Bucket, Endpoint: server.URL, Region: "us-east-1"})
 	harness.Must(t, err)
 	got, err := objectstore.GetBytes(t.Context(), s, "key", 10)
 	if string(got) != "01234" || !errors.Is(err, objectstore.ErrUnavailable) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -144,12 +145,12 @@ func TestBrokenDownloadIsNotTheEndOfTheObject(t *testing.T) {
 func TestEndpointIsVerifiedWithTheCAFile(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
 	defer server.Close()
-	t.Setenv("AWS_ACCESS_KEY_ID", harness.S3AccessKey)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", harness.S3SecretKey)
+	t.Setenv("AWS_ACCESS_KEY_ID", s3server.AccessKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", s3server.SecretKey)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	harness.Must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
 	for file, want := range map[string]error{"": objectstore.ErrUnavailable, ca: nil} {
-		s, err := s3.New(s3.Config{Bucket: harness.S3Bucket, Endpoint: server.URL, Region: "us-east-1", CAFile: file})
+		s, err := s3.New(s3.Config{Bucket: s3server.Bucket, Endpoint: server.URL, Region: "us-east-1", CAFile: file})
 		harness.Must(t, err)
 		wantError(t, fmt.Sprintf("Delete with the CA file %q", file), s.Delete(t.Context(), "key"), want)
 	}

@@ -3,7 +3,6 @@ package pressure
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os/exec"
 	"strings"
@@ -13,20 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
-
-// ask answers a GET of a node.
-func ask(t *testing.T, n *harness.Node, path string) (status int, body string) {
-	t.Helper()
-	req, err := http.NewRequest(http.MethodGet, "http://"+n.HTTP+path, nil)
-	harness.Must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	raw, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	return resp.StatusCode, string(raw)
-}
 
 // onSmallVolume moves a node's data to a small volume.
 func onSmallVolume(t *testing.T, n *harness.Node, size string) {
@@ -65,17 +50,17 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 	row := fmt.Sprintf("/api/nodes/trivium@%d", low.ID)
 	checks := func() string { // describes the mismatch, or is empty
 		for _, n := range c.Nodes {
-			status, body := ask(t, n, local)
+			status, body := n.API().Call(t, http.MethodGet, local, nil)
 			if status == http.StatusServiceUnavailable != (n == low) {
 				return body
 			}
-			if status, body := ask(t, n, all); status != http.StatusServiceUnavailable || !strings.Contains(body, row[len("/api/nodes/"):]) {
+			if status, body := n.API().Call(t, http.MethodGet, all, nil); status != http.StatusServiceUnavailable || !strings.Contains(body, row[len("/api/nodes/"):]) {
 				return body
 			}
 			var node struct {
 				Alarm bool `json:"disk_free_alarm"`
 			}
-			_, body = ask(t, n, row)
+			_, body = n.API().Call(t, http.MethodGet, row, nil)
 			if err := json.Unmarshal([]byte(body), &node); err != nil || !node.Alarm {
 				return body
 			}
@@ -83,7 +68,7 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			if n == low {
 				want = "1"
 			}
-			if _, body := ask(t, n, "/metrics"); !strings.Contains(body, `trivium_alarm{resource="disk"} `+want) || !strings.Contains(body, "trivium_disk_free_bytes ") {
+			if _, body := n.API().Call(t, http.MethodGet, "/metrics", nil); !strings.Contains(body, `trivium_alarm{resource="disk"} `+want) || !strings.Contains(body, "trivium_disk_free_bytes ") {
 				return "no metrics of its disk"
 			}
 		}
@@ -103,18 +88,17 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 	harness.Wait(t, 3*harness.Timeout, "all nodes report the disk alarm", notified)
 	full := fill(t, low.Dir, 0)
 	harness.Wait(t, harness.Timeout, "the health check reports the current free space", func() bool {
-		_, body := ask(t, low, local)
+		_, body := low.API().Call(t, http.MethodGet, local, nil)
 		return strings.Contains(body, `"0 MiB of disk space free`)
 	})
 	full()
 	empty()
 	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool {
 		for _, n := range c.Nodes {
-			if status, _ := ask(t, n, all); status != http.StatusOK {
+			if status, _ := n.API().Call(t, http.MethodGet, all, nil); status != http.StatusOK {
 				return false
 			}
 		}
-		status, _ := ask(t, low, local)
-		return status == http.StatusOK
+		return low.API().Status(t, http.MethodGet, local) == http.StatusOK
 	})
 }

@@ -146,9 +146,6 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	}
 	empty()
 	harness.Wait(t, harness.Timeout, "the session is stored", func() bool {
-		res, err := http.Get("http://guest:guest@" + b.HTTP + "/api/mqtt/sessions/%2F/drainer")
-		harness.Must(t, err)
-		harness.Must(t, res.Body.Close())
-		return res.StatusCode == http.StatusOK
+		return b.API().Status(t, http.MethodGet, "mqtt/sessions/%2F/drainer") == http.StatusOK
 	})
 }

@@ -54,13 +54,7 @@ func fill(t *testing.T, dir string, free int64) (empty func()) {
 // alarmed reports whether the health check fails.
 func alarmed(t *testing.T, at harness.Addresses) bool {
 	t.Helper()
-	req, err := http.NewRequest(http.MethodGet, "http://"+at.HTTP+"/api/health/checks/alarms", nil)
-	harness.Must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	return resp.StatusCode == http.StatusServiceUnavailable
+	return at.API().Status(t, http.MethodGet, "health/checks/alarms") == http.StatusServiceUnavailable
 }
 
 // producer publishes over AMQP in confirm mode and hears of alarms.

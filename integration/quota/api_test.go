@@ -3,7 +3,6 @@ package quota
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,11 +18,11 @@ import (
 func TestUserQuotaPrecedesTheDefaults(t *testing.T) {
 	at := harness.Start(t).Addresses
 	v, elsewhere := newTenant(t, at, object{}), newTenant(t, at, object{})
-	v.must("PUT", "quotas", object{"each_user": true, "limits": object{"max-connections": 1}})
-	v.must("PUT", "quotas", object{"vhost": v.name, "each_user": true, "limits": object{"max-connections": 2}})
+	v.api().Must(t, "PUT", "quotas", object{"each_user": true, "limits": object{"max-connections": 1}})
+	v.api().Must(t, "PUT", "quotas", object{"vhost": v.name, "each_user": true, "limits": object{"max-connections": 2}})
 	own, exempt := v.newUser(""), v.newUser("")
-	v.must("PUT", "quotas", object{"user": own.user, "limits": object{"max-connections": 3}})
-	v.must("PUT", "quotas", object{"user": exempt.user, "limits": object{"max-connections": -1}})
+	v.api().Must(t, "PUT", "quotas", object{"user": own.user, "limits": object{"max-connections": 3}})
+	v.api().Must(t, "PUT", "quotas", object{"user": exempt.user, "limits": object{"max-connections": -1}})
 	const most = 4
 	for _, c := range []struct {
 		what string
@@ -60,10 +59,10 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		{VHost: v.name, Name: "max-sessions", Limit: 7, Usage: 1},
 	}
 	harness.Wait(t, harness.Timeout, "the user to see only the tenant's quotas, with their usage", func() bool { return slices.Equal(user.rows("quotas"), want) })
-	if status, _, body := user.call("GET", "quotas/"+hidden.name, nil); status < 400 {
+	if status, body := user.api().Call(t, "GET", "quotas/"+hidden.name, nil); status < 400 {
 		t.Errorf("quotas of another tenant: got %d %s, want a refusal", status, body)
 	}
-	if status, _, _ := user.call("PUT", "quotas", object{"vhost": v.name, "limits": object{"max-queues": nil}}); status != http.StatusUnauthorized {
+	if status, _ := user.api().Call(t, "PUT", "quotas", object{"vhost": v.name, "limits": object{"max-queues": nil}}); status != http.StatusUnauthorized {
 		t.Errorf("PUT by a policymaker: got %d, want 401", status)
 	}
 	for _, body := range []object{
@@ -73,21 +72,14 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		{"vhost": v.name, "user": "guest", "limits": object{"max-connections": 1}},
 		{"each_user": true, "limits": object{"max-stored-bytes": 1}},
 	} {
-		if status, _, response := v.call("PUT", "quotas", body); status != http.StatusBadRequest {
+		if status, response := v.api().Call(t, "PUT", "quotas", body); status != http.StatusBadRequest {
 			t.Errorf("PUT %v: got %d %s, want 400", body, status, response)
 		}
 	}
 
-	req, err := http.NewRequest("GET", "http://"+shared.HTTP+"/metrics", nil)
-	harness.Must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	metrics, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
+	metrics := shared.API().Must(t, "GET", "/metrics", nil)
 	for _, line := range []string{`trivium_quota_limit{quota="max-queues",vhost="` + v.name + `"} 6`, `trivium_quota_usage{quota="max-queues",vhost="` + v.name + `"} 1`} {
-		if !strings.Contains(string(metrics), line) {
+		if !strings.Contains(metrics, line) {
 			t.Errorf("the metrics lack %s", line)
 		}
 	}
@@ -97,28 +89,28 @@ func TestDefinitionsCarryQuotas(t *testing.T) {
 	v := newTenant(t, harness.Start(t).Addresses, object{"max-stored-bytes": 1000, "max-queues": 5})
 	for _, scope := range []object{{"each_user": true}, {"vhost": v.name, "each_user": true}, {"user": v.newUser("").user}, {"user": "ext:company:anna"}} {
 		scope["limits"] = object{"max-byte-rate": 100, "max-connections": 10}
-		v.must("PUT", "quotas", scope)
+		v.api().Must(t, "PUT", "quotas", scope)
 	}
 	want := v.rows("quotas")
 	var file object
-	harness.Must(t, json.Unmarshal(v.must("GET", "definitions", nil), &file))
+	v.api().Get(t, "definitions", &file)
 	forRabbitMQ, err := json.Marshal([]any{file["users"], file["vhosts"], file["parameters"]})
 	harness.Must(t, err)
 	if text := string(forRabbitMQ); strings.Contains(text, "max-byte-rate") || strings.Contains(text, "max-stored-bytes") {
 		t.Errorf("RabbitMQ's sections have quotas that it refuses: %s", text)
 	}
 	v.at = harness.Start(t).Addresses
-	v.must("POST", "definitions", file)
+	v.api().Must(t, "POST", "definitions", file)
 	if got := v.rows("quotas"); !slices.Equal(got, want) || len(got) != 10 {
 		t.Errorf("quotas after the import: got %v, want the 10 of %v", got, want)
 	}
 
 	clone := newTenant(t, v.at, object{})
-	v.must("POST", "definitions/"+clone.name, json.RawMessage(v.must("GET", "definitions/"+v.name, nil)))
+	v.api().Must(t, "POST", "definitions/"+clone.name, json.RawMessage(v.api().Must(t, "GET", "definitions/"+v.name, nil)))
 	if got := v.rows("quotas/" + clone.name); len(got) != 4 {
 		t.Errorf("quotas after the import of one vhost: got %v, want 4", got)
 	}
-	v.must("DELETE", "vhosts/"+clone.name, nil)
+	v.api().Must(t, "DELETE", "vhosts/"+clone.name, nil)
 	if got := v.rows("quotas"); !slices.Equal(got, want) {
 		t.Errorf("quotas after the deletion of that vhost: got %v, want %v", got, want)
 	}

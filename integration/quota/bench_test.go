@@ -62,7 +62,7 @@ func BenchmarkNoisyTenant(b *testing.B) {
 		full = append(full, probe(b, ch, phase)...)
 		fill = max(fill, float64(noisy.usage("max-stored-bytes"))/stored)
 		f.end()
-		noisy.must("DELETE", "vhosts/"+noisy.name, nil)
+		noisy.api().Must(b, "DELETE", "vhosts/"+noisy.name, nil)
 	}
 	if len(blocked) > 0 {
 		b.Error("the other tenant was blocked")

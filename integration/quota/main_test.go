@@ -2,10 +2,7 @@
 package quota
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"io"
 	"net/http"
 	"os"
 	"sync"
@@ -38,54 +35,27 @@ type tenant struct {
 func newTenant(t testing.TB, at harness.Addresses, limits object) tenant {
 	t.Helper()
 	v := tenant{t, at, harness.Name("tenant"), "guest"}
-	v.must("PUT", "vhosts/"+v.name, object{})
+	v.api().Must(t, "PUT", "vhosts/"+v.name, object{})
 	v.limit(limits)
 	return v
 }
 
 func (v tenant) limit(limits object) {
 	v.t.Helper()
-	v.must("PUT", "quotas", object{"vhost": v.name, "limits": limits})
+	v.api().Must(v.t, "PUT", "quotas", object{"vhost": v.name, "limits": limits})
 }
 
 // newUser creates a user with all permissions in the tenant.
 func (v tenant) newUser(tags string) tenant {
 	v.t.Helper()
 	name := harness.Name("user")
-	v.must("PUT", "users/"+name, object{"password": name, "tags": tags})
-	v.must("PUT", "permissions/"+v.name+"/"+name, object{"configure": ".*", "write": ".*", "read": ".*"})
+	v.api().Must(v.t, "PUT", "users/"+name, object{"password": name, "tags": tags})
+	v.api().Must(v.t, "PUT", "permissions/"+v.name+"/"+name, object{"configure": ".*", "write": ".*", "read": ".*"})
 	v.user = name
 	return v
 }
 
-func (v tenant) call(method, path string, body any) (status int, header http.Header, response []byte) {
-	v.t.Helper()
-	var content []byte
-	if body != nil {
-		var err error
-		content, err = json.Marshal(body)
-		harness.Must(v.t, err)
-	}
-	req, err := http.NewRequest(method, "http://"+v.at.HTTP+"/api/"+path, bytes.NewReader(content))
-	harness.Must(v.t, err)
-	req.SetBasicAuth(v.user, v.user)
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(v.t, err)
-	defer resp.Body.Close()
-	response, err = io.ReadAll(resp.Body)
-	harness.Must(v.t, err)
-	return resp.StatusCode, resp.Header, response
-}
-
-func (v tenant) must(method, path string, body any) []byte {
-	v.t.Helper()
-	status, _, response := v.call(method, path, body)
-	if status >= 300 {
-		v.t.Fatalf("%s %s: got %d %s, want success", method, path, status, response)
-	}
-	return response
-}
+func (v tenant) api() harness.API { return v.at.API().As(v.user, v.user) }
 
 // row is an element of GET /api/quotas.
 type row struct {
@@ -96,7 +66,7 @@ type row struct {
 
 func (v tenant) rows(path string) (rows []row) {
 	v.t.Helper()
-	harness.Must(v.t, json.Unmarshal(v.must("GET", path, nil), &rows))
+	v.api().Get(v.t, path, &rows)
 	return rows
 }
 
@@ -112,9 +82,12 @@ func (v tenant) usage(name string) int64 {
 	return 0
 }
 
-func (v tenant) publishHTTP(queue string) (status int, header http.Header, response []byte) {
+func (v tenant) publishHTTP(queue string) (status int, header http.Header, response string) {
 	v.t.Helper()
-	return v.call("POST", "exchanges/"+v.name+"/amq.default/publish", object{"routing_key": queue, "payload": "x", "payload_encoding": "string", "properties": object{}})
+	message := object{"routing_key": queue, "payload": "x", "payload_encoding": "string", "properties": object{}}
+	resp, err := v.api().Send("POST", "exchanges/"+v.name+"/amq.default/publish", message)
+	harness.Must(v.t, err)
+	return resp.Status, resp.Header, resp.Body
 }
 
 func (v tenant) openAMQP() (*amqp.Connection, error) {

@@ -39,7 +39,7 @@ func TestProtocolsAndConnectionsShareTheRate(t *testing.T) {
 		"messages of a tenant": func(v tenant) { v.limit(object{"max-message-rate": rate}) },
 		"bytes of a tenant":    func(v tenant) { v.limit(object{"max-byte-rate": rate * 1000}) },
 		"messages of each user": func(v tenant) {
-			v.must("PUT", "quotas", object{"vhost": v.name, "each_user": true, "limits": object{"max-message-rate": rate}})
+			v.api().Must(t, "PUT", "quotas", object{"vhost": v.name, "each_user": true, "limits": object{"max-message-rate": rate}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,11 +97,11 @@ func TestNodesShareTheRateAndTheStorage(t *testing.T) {
 	awaitStatus([]int{0, 1}, http.StatusInsufficientStorage)
 	for _, q := range queues {
 		harness.Wait(t, harness.Timeout, "the purge of "+q, func() bool {
-			status, _, _ := v.call("DELETE", "queues/"+v.name+"/"+q+"/contents", nil)
+			status, _ := v.api().Call(t, "DELETE", "queues/"+v.name+"/"+q+"/contents", nil)
 			return status < 300
 		})
 	}
-	v.must("DELETE", "queues/"+v.name+"/flood/contents", nil)
+	v.api().Must(t, "DELETE", "queues/"+v.name+"/flood/contents", nil)
 	awaitStatus([]int{0, 1}, http.StatusOK)
 }
 
@@ -158,7 +158,7 @@ func TestWaitingClientsStayConnected(t *testing.T) {
 // waitBeyondKeepAlive makes an AMQP and an MQTT publish wait for longer than their connections' timeouts.
 func waitBeyondKeepAlive(t *testing.T) error {
 	v := newTenant(t, shared, object{})
-	v.must("PUT", "queues/"+v.name+"/q", object{"durable": true})
+	v.api().Must(t, "PUT", "queues/"+v.name+"/q", object{"durable": true})
 	exhaust(v, "q")
 	conn, err := amqp.DialConfig("amqp://guest:guest@"+shared.AMQP+"/"+v.name, amqp.Config{Heartbeat: time.Second})
 	if err != nil {
@@ -225,7 +225,7 @@ func TestKafkaGetsThrottleTimeAndNewConnectionsGainNothing(t *testing.T) {
 
 func TestHTTPPublishBeyondTheRateGets429(t *testing.T) {
 	v := newTenant(t, shared, object{})
-	v.must("PUT", "queues/"+v.name+"/q", object{"durable": true})
+	v.api().Must(t, "PUT", "queues/"+v.name+"/q", object{"durable": true})
 	exhaust(v, "q")
 	status, header, body := v.publishHTTP("q")
 	if seconds, _ := strconv.Atoi(header.Get("Retry-After")); status != http.StatusTooManyRequests || seconds < 1000 {

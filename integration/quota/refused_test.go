@@ -18,7 +18,7 @@ import (
 func (v tenant) newReader() tenant {
 	v.t.Helper()
 	u := v.newUser("")
-	v.must("PUT", "permissions/"+v.name+"/"+u.user, object{"configure": "", "write": "", "read": ".*"})
+	v.api().Must(v.t, "PUT", "permissions/"+v.name+"/"+u.user, object{"configure": "", "write": "", "read": ".*"})
 	return u
 }
 
@@ -48,10 +48,10 @@ func awaitMQTTRefusal(v tenant, size int) {
 // At one byte per second, each of the refused publishes would stop the tenant for minutes.
 func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 	v := newTenant(t, shared, object{"max-byte-rate": 1})
-	v.must("PUT", "queues/"+v.name+"/q", object{"durable": true})
+	v.api().Must(t, "PUT", "queues/"+v.name+"/q", object{"durable": true})
 	reader := v.newReader()
 	device := v.newUser("management")
-	v.must("PUT", "topic-permissions/"+v.name+"/"+device.user, object{"exchange": "amq.topic", "write": "^own$", "read": ".*"})
+	v.api().Must(t, "PUT", "topic-permissions/"+v.name+"/"+device.user, object{"exchange": "amq.topic", "write": "^own$", "read": ".*"})
 	for _, u := range []tenant{reader, device} {
 		conn, _ := u.amqp()
 		awaitAMQPRefusal(t, conn, 20_000)
@@ -63,7 +63,7 @@ func TestPublishesWithoutPermissionLeaveTheRateToOthers(t *testing.T) {
 		t.Errorf("produce: got %v, want %v", err, kerr.TopicAuthorizationFailed)
 	}
 	message := object{"routing_key": "q", "payload": "x", "payload_encoding": "string", "properties": object{}}
-	if status, _, body := device.call("POST", "exchanges/"+v.name+"/amq.topic/publish", message); status != http.StatusUnauthorized {
+	if status, body := device.api().Call(t, "POST", "exchanges/"+v.name+"/amq.topic/publish", message); status != http.StatusUnauthorized {
 		t.Errorf("HTTP publish without the topic permission: got %d %s, want 401", status, body)
 	}
 	if status, _, body := v.publishHTTP("q"); status != http.StatusOK {

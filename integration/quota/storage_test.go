@@ -120,7 +120,7 @@ func TestEverythingThatATenantStoresCounts(t *testing.T) {
 		},
 		"exchange log": func(t *testing.T, v tenant, ch *amqp.Channel) {
 			harness.Must(t, ch.ExchangeDeclare("x", "fanout", true, false, false, false, nil))
-			v.must("PUT", "exchanges/"+v.name+"/x/log", object{})
+			v.api().Must(t, "PUT", "exchanges/"+v.name+"/x/log", object{})
 			fill(t, ch, "x", "", amqp.Publishing{})
 		},
 		"delayed messages": func(t *testing.T, _ tenant, ch *amqp.Channel) {
@@ -231,14 +231,14 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 		harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte{byte(i)}}).FirstErr())
 	}
 	fill(t, ch, "", "ballast", amqp.Publishing{})
-	v.must("PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
+	v.api().Must(t, "PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
 		"src-uri": "amqp:///" + source.name, "src-queue": "q", "dest-uri": "amqp:///" + v.name, "dest-queue": "shoveled",
 	}})
-	v.must("PUT", "routes/"+v.name+"/r", object{"topic": "t", "exchange": "amq.topic", "template": "routed", "from_beginning": true})
+	v.api().Must(t, "PUT", "routes/"+v.name+"/r", object{"topic": "t", "exchange": "amq.topic", "template": "routed", "from_beginning": true})
 	for _, path := range []string{"shovels/" + v.name, "routes/" + v.name} {
-		harness.Wait(t, harness.Timeout, path+" to name the quota", func() bool { return strings.Contains(string(v.must("GET", path, nil)), "max-stored-bytes") })
+		harness.Wait(t, harness.Timeout, path+" to name the quota", func() bool { return strings.Contains(string(v.api().Must(t, "GET", path, nil)), "max-stored-bytes") })
 	}
-	v.must("DELETE", "queues/"+v.name+"/ballast", nil)
+	v.api().Must(t, "DELETE", "queues/"+v.name+"/ballast", nil)
 	for _, queue := range []string{"shoveled", "routed"} {
 		deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 		harness.Must(t, err)

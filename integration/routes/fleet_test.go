@@ -118,7 +118,7 @@ func TestFleet(t *testing.T) {
 	for i := range devices {
 		devices[i].id = "d" + strconv.Itoa(i)
 	}
-	guest(t, b.Addresses).must("POST", "definitions", fleetDefinitions(devices))
+	guest(t, b.Addresses).Must(t, "POST", "definitions", fleetDefinitions(devices))
 	offline := func(i int) bool { return i%3 == 0 }
 	send := func(from, to int) {
 		var records []*kgo.Record

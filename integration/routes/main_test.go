@@ -2,10 +2,6 @@
 package routes
 
 import (
-	"bytes"
-	"encoding/json"
-	"io"
-	"net/http"
 	"os"
 	"testing"
 
@@ -21,50 +17,23 @@ func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
 type object = map[string]any
 
-// api calls the HTTP API as a user whose password is its name.
+// api is a user at a node. Its password is its name.
 type api struct {
-	t    testing.TB
-	at   harness.Addresses
-	user string
+	harness.API
+	t  testing.TB
+	at harness.Addresses
 }
 
-func guest(t testing.TB, at harness.Addresses) api { return api{t, at, "guest"} }
+func guest(t testing.TB, at harness.Addresses) api { return api{at.API(), t, at} }
 
-func (a api) call(method, path string, body any) (status int, response []byte) {
-	a.t.Helper()
-	var content []byte
-	if body != nil {
-		var err error
-		content, err = json.Marshal(body)
-		harness.Must(a.t, err)
-	}
-	req, err := http.NewRequestWithContext(a.t.Context(), method, "http://"+a.at.HTTP+"/api/"+path, bytes.NewReader(content))
-	harness.Must(a.t, err)
-	req.SetBasicAuth(a.user, a.user)
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(a.t, err)
-	defer resp.Body.Close()
-	response, err = io.ReadAll(resp.Body)
-	harness.Must(a.t, err)
-	return resp.StatusCode, response
-}
-
-func (a api) must(method, path string, body any) []byte {
-	a.t.Helper()
-	status, response := a.call(method, path, body)
-	if status >= 300 {
-		a.t.Fatalf("%s %s: got %d %s, want success", method, path, status, response)
-	}
-	return response
-}
+func (a api) as(user string) api { return api{a.As(user, user), a.t, a.at} }
 
 // route creates a topic and a route on it, both with the given name.
 func (a api) route(name string, partitions int, definition object) {
 	a.t.Helper()
-	a.must("PUT", "topics/%2F/"+name, object{"partitions": partitions})
+	a.Must(a.t, "PUT", "topics/%2F/"+name, object{"partitions": partitions})
 	definition["topic"] = name
-	a.must("PUT", "routes/%2F/"+name, definition)
+	a.Must(a.t, "PUT", "routes/%2F/"+name, definition)
 }
 
 type routeStatus struct {
@@ -77,7 +46,7 @@ func (a api) await(name, what string, cond func(routeStatus) bool) (s routeStatu
 	a.t.Helper()
 	harness.Wait(a.t, harness.Timeout, "route "+name+": "+what, func() bool {
 		s = routeStatus{}
-		harness.Must(a.t, json.Unmarshal(a.must("GET", "routes/%2F/"+name, nil), &s))
+		a.Get(a.t, "routes/%2F/"+name, &s)
 		return cond(s)
 	})
 	return s

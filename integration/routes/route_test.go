@@ -52,7 +52,7 @@ func TestOrderPerPartition(t *testing.T) {
 	name := harness.Name("ordered")
 	const count, keys = 6000, 7
 	a := guest(t, shared)
-	a.must("PUT", "topics/%2F/"+name, object{"partitions": 4})
+	a.Must(t, "PUT", "topics/%2F/"+name, object{"partitions": 4})
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, name+"-out", name+".*")
 	var records []*kgo.Record
@@ -115,7 +115,7 @@ func TestLoopsEnd(t *testing.T) {
 		"dead-letter": func(other string) object { return object{"template": "{header.missing}", "dead_letter": other} },
 	} {
 		ping, pong := harness.Name(kind), harness.Name(kind)
-		a.must("PUT", "topics/%2F/"+pong, object{})
+		a.Must(t, "PUT", "topics/%2F/"+pong, object{})
 		a.route(ping, 1, definition(pong))
 		a.route(pong, 1, definition(ping))
 		produce(t, producer, record(ping, "k", "v"))
@@ -153,21 +153,21 @@ func TestRouteHasItsUsersCurrentPermissions(t *testing.T) {
 	t.Parallel()
 	name := harness.Name("rights")
 	admin := guest(t, shared)
-	user := api{t, shared, name}
+	user := guest(t, shared).as(name)
 	producer := shared.DialKafka(t)
 	grant := func(write, read string) {
-		admin.must("PUT", "permissions/%2F/"+name, object{"configure": "^$", "write": write, "read": read})
+		admin.Must(t, "PUT", "permissions/%2F/"+name, object{"configure": "^$", "write": write, "read": read})
 	}
 	refused := func(what string, body object) {
 		t.Helper()
 		body["topic"], body["template"] = name, name+"/{key}"
-		if status, response := user.call("PUT", "routes/%2F/"+name, body); status != http.StatusUnauthorized {
+		if status, response := user.Call(t, "PUT", "routes/%2F/"+name, body); status != http.StatusUnauthorized {
 			t.Errorf("creating a route %s: got %d %s, want 401", what, status, response)
 		}
 	}
-	admin.must("PUT", "users/"+name, object{"password": name, "tags": "policymaker"})
-	admin.must("PUT", "topics/%2F/"+name, object{})
-	admin.must("PUT", "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": `\.mine$`, "read": "^$"})
+	admin.Must(t, "PUT", "users/"+name, object{"password": name, "tags": "policymaker"})
+	admin.Must(t, "PUT", "topics/%2F/"+name, object{})
+	admin.Must(t, "PUT", "topic-permissions/%2F/"+name, object{"exchange": "amq.topic", "write": `\.mine$`, "read": "^$"})
 	grant("^$", name)
 	refused("without write on amq.topic", object{})
 	grant("^amq.topic$", "^$")
@@ -175,7 +175,7 @@ func TestRouteHasItsUsersCurrentPermissions(t *testing.T) {
 	grant("^amq.topic$", name)
 	refused("as another user", object{"user": "guest"})
 	refused("without write on the dead-letter queue", object{"dead_letter": "other"})
-	user.must("PUT", "routes/%2F/"+name, object{"topic": name, "template": name + "/{key}"})
+	user.Must(t, "PUT", "routes/%2F/"+name, object{"topic": name, "template": name + "/{key}"})
 
 	_, messages := device(t, shared, name, name+"/#")
 	produce(t, producer, record(name, "foreign", "refused"), record(name, "mine", "allowed"))
@@ -200,12 +200,12 @@ func TestClientsCannotUseTheGroupOfARoute(t *testing.T) {
 			t.Errorf("declaring %s succeeded, want an error", queue)
 		}
 	}
-	if status, response := a.call("DELETE", "topics/%2F/"+name, nil); !strings.Contains(string(response), "route '"+name+"' reads it") {
+	if status, response := a.Call(t, "DELETE", "topics/%2F/"+name, nil); !strings.Contains(response, "route '"+name+"' reads it") {
 		t.Errorf("deleting the topic of a route: got %d %s, want a refusal that names the route", status, response)
 	}
-	a.must("DELETE", "routes/%2F/"+name, nil)
-	a.must("DELETE", "topics/%2F/"+name, nil)
-	if status, _ := a.call("GET", "routes/%2F/"+name, nil); status != http.StatusNotFound {
+	a.Must(t, "DELETE", "routes/%2F/"+name, nil)
+	a.Must(t, "DELETE", "topics/%2F/"+name, nil)
+	if status, _ := a.Call(t, "GET", "routes/%2F/"+name, nil); status != http.StatusNotFound {
 		t.Errorf("a deleted route: got status %d, want 404", status)
 	}
 }
@@ -216,28 +216,28 @@ func TestDefinitions(t *testing.T) {
 	from := harness.Name("from")
 	to := harness.Name("to")
 	for _, vhost := range []string{from, to} {
-		a.must("PUT", "vhosts/"+vhost, object{})
-		a.must("PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
+		a.Must(t, "PUT", "vhosts/"+vhost, object{})
+		a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	}
-	a.must("PUT", "topics/"+from+"/t", object{})
-	a.must("PUT", "queues/"+from+"/dead", object{"durable": true})
-	a.must("PUT", "routes/"+from+"/a", object{"topic": "t", "template": "dev/{key}", "qos": 0, "retain": true, "dead_letter": "dead"})
-	a.must("PUT", "routes/"+from+"/b", object{"topic": "t", "template": "{key}", "exchange": ""})
-	exported := a.must("GET", "definitions/"+from, nil)
-	a.must("POST", "definitions/"+to, json.RawMessage(exported))
+	a.Must(t, "PUT", "topics/"+from+"/t", object{})
+	a.Must(t, "PUT", "queues/"+from+"/dead", object{"durable": true})
+	a.Must(t, "PUT", "routes/"+from+"/a", object{"topic": "t", "template": "dev/{key}", "qos": 0, "retain": true, "dead_letter": "dead"})
+	a.Must(t, "PUT", "routes/"+from+"/b", object{"topic": "t", "template": "{key}", "exchange": ""})
+	exported := a.Must(t, "GET", "definitions/"+from, nil)
+	a.Must(t, "POST", "definitions/"+to, json.RawMessage(exported))
 
 	var got struct{ Routes json.RawMessage }
-	harness.Must(t, json.Unmarshal(a.must("GET", "definitions/"+to, nil), &got))
+	a.Get(t, "definitions/"+to, &got)
 	want := `[{"name":"a","topic":"t","template":"dev/{key}","qos":0,"retain":true,"dead_letter":"dead","user":"guest"},` +
 		`{"name":"b","topic":"t","exchange":"","template":"{key}","qos":1,"retain":false,"user":"guest"}]`
 	if string(got.Routes) != want {
 		t.Errorf("routes after export and import: got %s, want %s", got.Routes, want)
 	}
 	invalid := object{"routes": []object{{"name": "c", "topic": "t", "template": "dev/#", "user": "guest"}}}
-	if status, response := a.call("POST", "definitions/"+to, invalid); status != http.StatusBadRequest {
+	if status, response := a.Call(t, "POST", "definitions/"+to, invalid); status != http.StatusBadRequest {
 		t.Errorf("importing an invalid route: got %d %s, want 400", status, response)
 	}
-	a.must("DELETE", "vhosts/"+to, nil)
+	a.Must(t, "DELETE", "vhosts/"+to, nil)
 }
 
 // A route is created through a follower, and the leader is killed while it has a backlog.
@@ -250,7 +250,7 @@ func TestFailover(t *testing.T) {
 	follower := c.Nodes[leader.ID%3]
 	const count = 20000
 	a := guest(t, follower.Addresses)
-	a.must("PUT", "topics/%2F/commands", object{})
+	a.Must(t, "PUT", "topics/%2F/commands", object{})
 	_, ch := follower.DialAMQP(t)
 	harness.Declare(t, ch, "out", "dev.d1.cmd")
 	var records []*kgo.Record
@@ -297,8 +297,8 @@ func TestRouteLimitNamesItsSetting(t *testing.T) {
 	b := harness.Start(t, "--topics-max-routes", "1")
 	a := guest(t, b.Addresses)
 	a.route("first", 1, object{"template": "first/{key}"})
-	status, response := a.call("PUT", "routes/%2F/second", object{"topic": "first", "template": "second/{key}"})
-	if status < http.StatusBadRequest || !strings.Contains(string(response), "topics.max_routes") {
+	status, response := a.Call(t, "PUT", "routes/%2F/second", object{"topic": "first", "template": "second/{key}"})
+	if status < http.StatusBadRequest || !strings.Contains(response, "topics.max_routes") {
 		t.Errorf("second route: got %d %s, want a refusal that names topics.max_routes", status, response)
 	}
 	harness.Wait(t, harness.Timeout, "a warning that names topics.max_routes", func() bool { return strings.Contains(b.Output(), "topics.max_routes") })

@@ -36,17 +36,17 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 	path, audit := auditFile(t)
 	b := harness.Start(t, "--audit-output", path)
 	g := guest(b.Addresses)
-	anna := g.addUser(t, "anna", "management", "%2F")
+	anna := addUser(t, g, "anna", "management", "%2F")
 
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.ExchangeDeclare("events", "fanout", true, false, false, false, nil))
 	harness.Declare(t, ch, "orders", "key")
-	b.DialMQTT(t, "device", as("anna", anna.password))
+	b.DialMQTT(t, "device", as("anna", anna.Password))
 	_, err := kadm.NewClient(b.DialKafka(t)).CreateTopic(t.Context(), 1, 1, nil, "clicks")
 	harness.Must(t, err)
 
 	const wrong = "wrong-password"
-	client{b.HTTP, "anna", wrong}.expect(t, 401, "GET", "whoami", "")
+	client(b.HTTP, "anna", wrong).Expect(t, 401, "GET", "whoami", "")
 	_, errAMQP := amqp.Dial("amqp://anna:" + wrong + "@" + b.AMQP)
 	_, _, errMQTT := b.OpenMQTT("intruder", as("anna", wrong))
 	errKafka := b.DialKafka(t, kgo.SASL(plain.Auth{User: "anna", Pass: wrong}.AsMechanism())).Ping(t.Context())
@@ -54,12 +54,12 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 		t.Fatalf("logins with a wrong password: got %v, %v and %v, want errors", errAMQP, errMQTT, errKafka)
 	}
 
-	anna.expect(t, 401, "GET", "definitions", "")
-	g.expect(t, 200, "GET", "definitions/%2F", "")
-	anna.expect(t, 200, "GET", "logs/%2F/orders/messages", "")
-	anna.expect(t, 200, "GET", "logs/%2F/orders/search?text=card-number", "")
-	anna.expect(t, 200, "GET", "mqtt/retained/%2F", "")
-	anna.expect(t, 200, "POST", "queues/%2F/orders/get", `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`)
+	anna.Expect(t, 401, "GET", "definitions", "")
+	g.Expect(t, 200, "GET", "definitions/%2F", "")
+	anna.Expect(t, 200, "GET", "logs/%2F/orders/messages", "")
+	anna.Expect(t, 200, "GET", "logs/%2F/orders/search?text=card-number", "")
+	anna.Expect(t, 200, "GET", "mqtt/retained/%2F", "")
+	anna.Expect(t, 200, "POST", "queues/%2F/orders/get", `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`)
 
 	for _, protocol := range []string{"amqp", "mqtt", "kafka", "http"} {
 		expectLog(t, audit, `"event":"login"`, `"protocol":"`+protocol, `"peer":"127.`)
@@ -81,7 +81,7 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 	} {
 		expectLog(t, audit, parts...)
 	}
-	for _, secret := range []string{anna.password, wrong, "card-number"} {
+	for _, secret := range []string{anna.Password, wrong, "card-number"} {
 		if strings.Contains(audit(), secret) {
 			t.Errorf("audit file contains %q, want it omitted", secret)
 		}
@@ -100,7 +100,7 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 		"--audit-output", path, "--proxy-trusted", "127.0.0.0/8", "--proxy-header", "x-forwarded-for",
 		"--access-ban-after", "2", "--access-ban-time", "1h")
 	g := guest(b.Addresses)
-	anna := g.addUser(t, "anna", "management", "%2F")
+	anna := addUser(t, g, "anna", "management", "%2F")
 	overWebSocket := func(from, user, password string) error {
 		_, _, err := b.OpenMQTT(user, as(user, password), func(o *mqtt.ClientOptions) {
 			o.Servers = nil
@@ -110,13 +110,13 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 		return err
 	}
 
-	g.expect(t, 401, "GET", "whoami", "", forwarded, "127.0.0.1, "+attacker)
+	g.With(forwarded, "127.0.0.1, "+attacker).Expect(t, 401, "GET", "whoami", "")
 	if overWebSocket("127.0.0.1, "+attacker, "guest", "guest") == nil {
 		t.Error("guest behind a proxy: got a connection, want a refusal")
 	}
-	anna.expect(t, 429, "GET", "whoami", "", forwarded, other+", "+attacker)
-	anna.expect(t, 200, "GET", "whoami", "", forwarded, other)
-	harness.Must(t, overWebSocket(other, "anna", anna.password))
+	anna.With(forwarded, other+", "+attacker).Expect(t, 429, "GET", "whoami", "")
+	anna.With(forwarded, other).Expect(t, 200, "GET", "whoami", "")
+	harness.Must(t, overWebSocket(other, "anna", anna.Password))
 	for _, protocol := range []string{`"http"`, `"mqtt"`} {
 		expectLog(t, audit, `"login_failed"`, protocol, attacker)
 		expectLog(t, audit, `"event":"login"`, protocol, other)
@@ -125,14 +125,14 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 
 func TestUntrustedPeerCannotForwardAnAddress(t *testing.T) {
 	b := harness.Start(t, "--proxy-trusted", "10.0.0.0/8", "--proxy-header", "x-forwarded-for")
-	guest(b.Addresses).expect(t, 201, "PUT", "vhosts/shop", "", "X-Forwarded-For", "192.0.2.1")
+	guest(b.Addresses).With("X-Forwarded-For", "192.0.2.1").Expect(t, 201, "PUT", "vhosts/shop", "")
 	expectLog(t, b.Output, "audit", "vhosts/shop", "peer=127.")
 }
 
 func TestClientOfTrustedBalancerCannotForgeItsAddressByDefault(t *testing.T) {
 	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8")
 	g := guest(b.Addresses)
-	g.addUser(t, "anna", "administrator", "%2F").expect(t, 201, "PUT", "vhosts/shop", "", "X-Forwarded-For", "192.0.2.1")
+	addUser(t, g, "anna", "administrator", "%2F").With("X-Forwarded-For", "192.0.2.1").Expect(t, 201, "PUT", "vhosts/shop", "")
 	expectLog(t, b.Output, "audit", "vhosts/shop", "peer=0.0.0.0")
-	g.expect(t, 401, "GET", "whoami", "", "X-Forwarded-For", "127.0.0.1") // the client of a local proxy is not local
+	g.With("X-Forwarded-For", "127.0.0.1").Expect(t, 401, "GET", "whoami", "") // the client of a local proxy is not local
 }

@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -46,10 +45,10 @@ func startPKI(t *testing.T, config string) *pki {
 	p.Broker, p.at = harness.StartSecure(t, p.local, "--tls-client-auth", "request", "--audit-output", audit,
 		"--tls-client-crl", p.local.Revoke(), "--config", writeFile(t, filepath.Join(t.TempDir(), "trivium.yaml"), []byte(config)))
 	g := guest(p.Addresses)
-	g.expect(t, 201, "PUT", "vhosts/fleet", "")
-	g.expect(t, 201, "PUT", "roles/device", deviceRole)
-	g.addUser(t, "anna", "administrator", "fleet")
-	g.expect(t, 201, "PUT", "permissions/%2F/anna", fullPermissions)
+	g.Expect(t, 201, "PUT", "vhosts/fleet", "")
+	g.Expect(t, 201, "PUT", "roles/device", deviceRole)
+	addUser(t, g, "anna", "administrator", "fleet")
+	g.Expect(t, 201, "PUT", "permissions/%2F/anna", fullPermissions)
 	return p
 }
 
@@ -202,13 +201,7 @@ func (p *pki) expectIdentity(cert tls.Certificate, want string) {
 
 func (p *pki) expectStale(file string, value int) {
 	p.t.Helper()
-	expectLog(p.t, func() string {
-		resp, err := http.Get("http://" + p.HTTP + "/metrics")
-		harness.Must(p.t, err)
-		defer resp.Body.Close()
-		text, _ := io.ReadAll(resp.Body)
-		return string(text)
-	}, fmt.Sprintf("trivium_tls_client_file_stale{file=%q} %d", file, value))
+	expectLog(p.t, func() string { return p.Metrics(p.t) }, fmt.Sprintf("trivium_tls_client_file_stale{file=%q} %d", file, value))
 }
 
 func TestCertificateGetsOnlyWhatItsCAMayGrant(t *testing.T) {
@@ -254,7 +247,7 @@ func TestTenantPrefixInACertificateReachesNoOtherLocalUser(t *testing.T) {
 	t.Parallel()
 	ca := harness.NewAuthority(t)
 	p := startPKI(t, "ca: {file: "+ca.CA+", local_users: [fleet*]}")
-	guest(p.Addresses).addUser(t, "fleet-1", "", "fleet")
+	addUser(t, guest(p.Addresses), "fleet-1", "", "fleet")
 	if _, err := p.mqtt(p.client(issue(ca, "fleet:fleet-1"))); err != nil {
 		t.Errorf("login as a listed user: %v", err)
 	}
@@ -374,10 +367,6 @@ func TestExpiredCertificateEndsItsConnections(t *testing.T) {
 func TestCertificateDoesNotOpenAConsoleSession(t *testing.T) {
 	p := startPKI(t, "")
 	transport := &http.Transport{TLSClientConfig: p.client(issue(p.local, "anna")), DisableKeepAlives: true}
-	resp, err := (&http.Client{Transport: transport}).Post("https://"+p.at.HTTP+"/api/session", "application/json", strings.NewReader(""))
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusUnauthorized { // the session would outlive a revocation
-		t.Errorf("POST /api/session with a certificate: got %s, want 401", resp.Status)
-	}
+	api := harness.API{URL: "https://" + p.at.HTTP, Transport: transport}.With("Content-Type", "application/json")
+	api.Expect(t, http.StatusUnauthorized, http.MethodPost, "session", nil) // the session would outlive a revocation
 }

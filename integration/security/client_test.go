@@ -3,9 +3,6 @@
 package security
 
 import (
-	"cmp"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -15,39 +12,19 @@ import (
 
 const fullPermissions = `{"configure":".*","write":".*","read":".*"}`
 
-// client calls the HTTP API as one user.
-type client struct{ addr, user, password string }
-
-func guest(at harness.Addresses) client { return client{at.HTTP, "guest", "guest"} }
-
-// expect sends a request, checks its status and returns the response body. header holds
-// names and values in turn.
-func (c client) expect(t *testing.T, status int, method, path, body string, header ...string) string {
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+c.addr+"/api/"+path, strings.NewReader(body))
-	harness.Must(t, err)
-	req.SetBasicAuth(c.user, c.password)
-	for pair := range slices.Chunk(header, 2) {
-		req.Header.Set(pair[0], pair[1])
-	}
-	req.Host, req.Close = cmp.Or(req.Header.Get("Host"), req.Host), true
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	if resp.StatusCode != status {
-		t.Fatalf("%s %s as %s with headers %q: got %d %s, want %d", method, path, c.user, header, resp.StatusCode, answer, status)
-	}
-	return string(answer)
+// client returns a client that opens a connection for each request, and declares no content type.
+func client(addr, user, password string) harness.API {
+	return harness.API{URL: "http://" + addr}.As(user, password).With("Connection", "close").With("Content-Type", "")
 }
 
+func guest(at harness.Addresses) harness.API { return client(at.HTTP, "guest", "guest") }
+
 // addUser creates a user with one tag and full permissions in a tenant.
-func (c client) addUser(t *testing.T, name, tag, tenant string) client {
+func addUser(t *testing.T, c harness.API, name, tag, tenant string) harness.API {
 	t.Helper()
-	user := client{c.addr, name, "secret-" + name}
-	c.expect(t, 201, "PUT", "users/"+name, `{"password":"`+user.password+`","tags":"`+tag+`"}`)
-	c.expect(t, 201, "PUT", "permissions/"+tenant+"/"+name, fullPermissions)
+	user := c.As(name, "secret-"+name)
+	c.Expect(t, 201, "PUT", "users/"+name, `{"password":"`+user.Password+`","tags":"`+tag+`"}`)
+	c.Expect(t, 201, "PUT", "permissions/"+tenant+"/"+name, fullPermissions)
 	return user
 }
 

@@ -34,55 +34,55 @@ func TestExternalIdentityGainsNothingThroughStoredObjects(t *testing.T) {
 	_, args := harness.StartAuthService(t, directory)
 	b := harness.Start(t, append(args, "--auth-http-tags", "administrator,policymaker")...)
 	root := guest(b.Addresses)
-	admin := client{b.HTTP, "boss", "administrator"}
-	maker := client{b.HTTP, "maker", "policymaker"}
-	client{b.HTTP, "watcher", "monitoring"}.expect(t, 401, "GET", "whoami", "") // the backend may not grant that tag
-	client{b.HTTP, "guest", "administrator"}.expect(t, 401, "GET", "whoami", "")
-	contains(t, "whoami", maker.expect(t, 200, "GET", "whoami", ""), `"ext:http:maker"`)
+	admin := client(b.HTTP, "boss", "administrator")
+	maker := client(b.HTTP, "maker", "policymaker")
+	client(b.HTTP, "watcher", "monitoring").Expect(t, 401, "GET", "whoami", "") // the backend may not grant that tag
+	client(b.HTTP, "guest", "administrator").Expect(t, 401, "GET", "whoami", "")
+	contains(t, "whoami", maker.Expect(t, 200, "GET", "whoami", ""), `"ext:http:maker"`)
 	for _, path := range []string{"queues/%2F/from", "queues/%2F/to", "queues/%2F/secret", "topics/%2F/events"} {
-		root.expect(t, 201, "PUT", path, "{}")
+		root.Expect(t, 201, "PUT", path, "{}")
 	}
 	for path, fields := range map[string]string{
 		"routes/%2F/r":                 `"topic":"events","template":"a"`,
 		"exchanges/%2F/amq.direct/log": `"topic":"history"`,
 		"parameters/shovel/%2F/s":      `"stopped":true,"value":{"src-uri":"amqp://","src-queue":"secret","dest-uri":"amqp://","dest-queue":"to"}`,
 	} {
-		maker.expect(t, 400, "PUT", path, "{"+fields+"}")
-		maker.expect(t, 401, "PUT", path, `{"user":"guest",`+fields+"}")
-		admin.expect(t, 400, "PUT", path, "{"+fields+"}")
-		admin.expect(t, 201, "PUT", path, `{"user":"guest",`+fields+"}")
+		maker.Expect(t, 400, "PUT", path, "{"+fields+"}")
+		maker.Expect(t, 401, "PUT", path, `{"user":"guest",`+fields+"}")
+		admin.Expect(t, 400, "PUT", path, "{"+fields+"}")
+		admin.Expect(t, 201, "PUT", path, `{"user":"guest",`+fields+"}")
 	}
 
-	maker.expect(t, 401, "POST", "queues/%2F/secret/move", `{"queue":"to"}`)
+	maker.Expect(t, 401, "POST", "queues/%2F/secret/move", `{"queue":"to"}`)
 	_, ch := b.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", "from", amqp.Publishing{})
-	maker.expect(t, 201, "POST", "queues/%2F/from/move", `{"queue":"to"}`)
+	maker.Expect(t, 201, "POST", "queues/%2F/from/move", `{"queue":"to"}`)
 	moved, err := ch.Consume("to", "", true, false, false, false, nil)
 	harness.Must(t, err)
 	harness.Receive(t, moved)
-	admin.expect(t, 201, "PUT", "vhosts/new", "")
+	admin.Expect(t, 201, "PUT", "vhosts/new", "")
 }
 
 func TestDefinitionsCarryRolesAndRevocations(t *testing.T) {
 	from, to := guest(harness.Start(t).Addresses), guest(harness.Start(t).Addresses)
-	from.expect(t, 400, "PUT", "roles/r", `{"permissions":[{"vhost":"/","read":"("}]}`)
-	from.expect(t, 400, "PUT", "roles/r", `{"permissions":[{"vhost":"/","read":".*","topic":[]}]}`)
-	from.expect(t, 400, "PUT", "users/u", `{"password":"p","tags":"","roles":["r"]}`)
-	from.expect(t, 201, "PUT", "roles/r", `{"tags":["management"],"permissions":[{"vhost":"/","configure":"^{username}-"}]}`)
-	from.expect(t, 201, "PUT", "users/u", `{"password":"p","tags":"","roles":["r"]}`)
-	from.expect(t, 400, "PUT", "identities/u/revocation", "")
-	from.expect(t, 204, "PUT", "identities/ext:idp:u/revocation", "")
+	from.Expect(t, 400, "PUT", "roles/r", `{"permissions":[{"vhost":"/","read":"("}]}`)
+	from.Expect(t, 400, "PUT", "roles/r", `{"permissions":[{"vhost":"/","read":".*","topic":[]}]}`)
+	from.Expect(t, 400, "PUT", "users/u", `{"password":"p","tags":"","roles":["r"]}`)
+	from.Expect(t, 201, "PUT", "roles/r", `{"tags":["management"],"permissions":[{"vhost":"/","configure":"^{username}-"}]}`)
+	from.Expect(t, 201, "PUT", "users/u", `{"password":"p","tags":"","roles":["r"]}`)
+	from.Expect(t, 400, "PUT", "identities/u/revocation", "")
+	from.Expect(t, 204, "PUT", "identities/ext:idp:u/revocation", "")
 
-	to.expect(t, 204, "POST", "definitions", from.expect(t, 200, "GET", "definitions", ""))
-	contains(t, "identities", to.expect(t, 200, "GET", "identities", ""), `"ext:idp:u"`, `"revoked":true`)
-	u := client{to.addr, "u", "p"}
-	u.expect(t, 201, "PUT", "queues/%2F/u-1", "{}")
-	u.expect(t, 401, "PUT", "queues/%2F/v-1", "{}")
-	u.expect(t, 401, "PUT", "roles/r", "{}")
-	u.expect(t, 401, "DELETE", "identities/ext:idp:u/revocation", "")
-	to.expect(t, 204, "DELETE", "roles/r", "")
-	u.expect(t, 401, "GET", "whoami", "")
+	to.Expect(t, 204, "POST", "definitions", from.Expect(t, 200, "GET", "definitions", ""))
+	contains(t, "identities", to.Expect(t, 200, "GET", "identities", ""), `"ext:idp:u"`, `"revoked":true`)
+	u := to.As("u", "p")
+	u.Expect(t, 201, "PUT", "queues/%2F/u-1", "{}")
+	u.Expect(t, 401, "PUT", "queues/%2F/v-1", "{}")
+	u.Expect(t, 401, "PUT", "roles/r", "{}")
+	u.Expect(t, 401, "DELETE", "identities/ext:idp:u/revocation", "")
+	to.Expect(t, 204, "DELETE", "roles/r", "")
+	u.Expect(t, 401, "GET", "whoami", "")
 }
 
 // The node that holds a connection and leads its session is killed while the backend fails.
@@ -103,7 +103,7 @@ func TestWillAndRevocationSurviveFailover(t *testing.T) {
 	other.DialMQTT(t, "revoked", func(o *mqtt.ClientOptions) {
 		o.SetUsername("revoked").SetPassword("p").SetConnectionLostHandler(func(_ mqtt.Client, err error) { lost <- err })
 	})
-	guest(leader.Addresses).expect(t, 204, "PUT", "identities/ext:http:revoked/revocation", "")
+	guest(leader.Addresses).Expect(t, 204, "PUT", "identities/ext:http:revoked/revocation", "")
 	_ = harness.Receive(t, lost)
 
 	leader.DialMQTT(t, "device", func(o *mqtt.ClientOptions) {
@@ -123,5 +123,5 @@ func TestWillAndRevocationSurviveFailover(t *testing.T) {
 	if _, err := amqp.Dial("amqp://revoked:p@" + leader.AMQP); err == nil {
 		t.Error("a revoked identity logs in after the restart, want a refusal")
 	}
-	contains(t, "identities", guest(other.Addresses).expect(t, 200, "GET", "identities?revoked=true", ""), `"ext:http:revoked"`)
+	contains(t, "identities", guest(other.Addresses).Expect(t, 200, "GET", "identities?revoked=true", ""), `"ext:http:revoked"`)
 }

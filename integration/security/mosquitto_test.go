@@ -36,19 +36,19 @@ func TestMosquittoUsersKeepTheirPasswordsAndLimits(t *testing.T) {
 	}
 	b := harness.Start(t, "--access-anonymous-user", "visitor")
 	g := guest(b.Addresses)
-	boss := g.addUser(t, "boss", "administrator", "%2F")
-	g.addUser(t, "taken", "", "%2F")
+	boss := addUser(t, g, "boss", "administrator", "%2F")
+	addUser(t, g, "taken", "", "%2F")
 	migrate := []string{"migrate", "mosquitto", "--url", "http://" + b.HTTP, "--password-file", passwords, "--acl-file", acl, "--anonymous-user", "visitor"}
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import 3 users")
-	g.expect(t, 404, "GET", "users/d1", "")
+	g.Expect(t, 404, "GET", "users/d1", "")
 	harness.ExpectOutput(t, 0, migrate, "imported 3 users", "user boss is left out", "user taken is left out", "acl:5")
 	harness.ExpectOutput(t, 0, append(migrate, "--replace"), "imported 4 users", "user boss is left out")
-	boss.expect(t, 200, "GET", "users", "")
+	boss.Expect(t, 200, "GET", "users", "")
 
 	// The hashes survive an export.
-	exported := g.expect(t, 200, "GET", "definitions", "")
-	g.expect(t, 204, "DELETE", "users/d1", "")
-	g.expect(t, 204, "POST", "definitions", exported)
+	exported := g.Expect(t, 200, "GET", "definitions", "")
+	g.Expect(t, 204, "DELETE", "users/d1", "")
+	g.Expect(t, 204, "POST", "definitions", exported)
 
 	for user, filters := range map[string]map[string]bool{
 		"d1":       {"devices/d1/#": true, "clients/id-d1": true, "$share/g/devices/d1/x": true, "$share/g/devices/d2/x": false, "devices/+/x": false, "public/a": false},

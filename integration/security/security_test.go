@@ -22,25 +22,25 @@ func TestCrossOriginWritesAreRefused(t *testing.T) {
 	expectLog(t, b.Output, "WRN", "refused HTTP request", "evil.example")
 }
 
-func checkCrossOrigin(t *testing.T, c client) {
+func checkCrossOrigin(t *testing.T, c harness.API) {
 	t.Helper()
 	const definitions = `{"users":[{"name":"eve","password":"x","tags":"administrator"}]}`
-	for _, header := range [][]string{
-		{"Origin", "http://evil.example", "Content-Type", "text/plain"},
-		{"Origin", "null"},
-		{"Origin", "http://127.0.0.1:1"},
-		{"Sec-Fetch-Site", "cross-site"},
-		{"Sec-Fetch-Site", "same-site"},
+	for _, c := range []harness.API{
+		c.With("Origin", "http://evil.example").With("Content-Type", "text/plain"),
+		c.With("Origin", "null"),
+		c.With("Origin", "http://127.0.0.1:1"),
+		c.With("Sec-Fetch-Site", "cross-site"),
+		c.With("Sec-Fetch-Site", "same-site"),
 	} {
-		c.expect(t, 403, "POST", "definitions", definitions, header...)
-		c.expect(t, 403, "DELETE", "users/guest", "", header...)
-		c.expect(t, 403, "POST", "backup", "", header...)
-		c.expect(t, 403, "POST", "cluster/rebalance", "", header...)
-		c.expect(t, 403, "GET", "aliveness-test/%2F", "", header...)
-		c.expect(t, 404, "GET", "users/eve", "", header...)
+		c.Expect(t, 403, "POST", "definitions", definitions)
+		c.Expect(t, 403, "DELETE", "users/guest", "")
+		c.Expect(t, 403, "POST", "backup", "")
+		c.Expect(t, 403, "POST", "cluster/rebalance", "")
+		c.Expect(t, 403, "GET", "aliveness-test/%2F", "")
+		c.Expect(t, 404, "GET", "users/eve", "")
 	}
-	c.expect(t, 204, "POST", "definitions", definitions, "Origin", "http://"+c.addr)
-	c.expect(t, 204, "DELETE", "users/eve", "", "Origin", "https://console.example", "Sec-Fetch-Site", "same-origin")
+	c.With("Origin", c.URL).Expect(t, 204, "POST", "definitions", definitions)
+	c.With("Origin", "https://console.example").With("Sec-Fetch-Site", "same-origin").Expect(t, 204, "DELETE", "users/eve", "")
 }
 
 func TestGuestIsRefusedAfterDNSRebinding(t *testing.T) {
@@ -48,31 +48,31 @@ func TestGuestIsRefusedAfterDNSRebinding(t *testing.T) {
 	harness.Must(t, err)
 	b := harness.Start(t, "--mqtt-ws-listen", ws)
 	g := guest(b.Addresses)
-	anna := g.addUser(t, "anna", "management", "%2F")
+	anna := addUser(t, g, "anna", "management", "%2F")
 	for _, tt := range []struct {
-		client
+		harness.API
 		host   string
 		status int
 	}{{g, "evil.example:80", 401}, {g, "localhost.evil.example", 401}, {g, "localhost:80", 200}, {g, "[::1]:80", 200}, {anna, "evil.example:80", 200}} {
-		tt.expect(t, tt.status, "GET", "whoami", "", "Host", tt.host)
+		tt.With("Host", tt.host).Expect(t, tt.status, "GET", "whoami", "")
 
 		c := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("ws://" + ws + "/mqtt").SetProtocolVersion(4).
-			SetUsername(tt.user).SetPassword(tt.password).SetHTTPHeaders(http.Header{"Host": {tt.host}, "Origin": {"http://" + tt.host}}))
+			SetUsername(tt.User).SetPassword(tt.Password).SetHTTPHeaders(http.Header{"Host": {tt.host}, "Origin": {"http://" + tt.host}}))
 		connect := c.Connect()
 		connect.Wait()
 		c.Disconnect(0)
 		want := map[int]byte{200: 0, 401: 4}[tt.status]
 		if got := connect.(*mqtt.ConnectToken).ReturnCode(); got != want {
-			t.Errorf("CONNACK for %s at %s: got %d (%v), want %d", tt.user, tt.host, got, connect.Error(), want)
+			t.Errorf("CONNACK for %s at %s: got %d (%v), want %d", tt.User, tt.host, got, connect.Error(), want)
 		}
 	}
 }
 
-func restartWithAdmin(b *harness.Broker) client {
+func restartWithAdmin(b *harness.Broker) harness.API {
 	b.Stop()
 	b.AddArgs("--admin-user", "root", "--admin-password", "secret-root")
 	b.Run()
-	return client{b.HTTP, "root", "secret-root"}
+	return client(b.HTTP, "root", "secret-root")
 }
 
 func TestConfiguredAdminDisablesGuest(t *testing.T) {
@@ -87,13 +87,13 @@ func TestConfiguredAdminDisablesGuest(t *testing.T) {
 
 	root := restartWithAdmin(b)
 	expectLog(t, b.Output, "WRN", "disabled user guest")
-	guest(b.Addresses).expect(t, 401, "GET", "whoami", "")
+	guest(b.Addresses).Expect(t, 401, "GET", "whoami", "")
 	if _, _, err := b.OpenMQTT("anonymous"); err == nil {
 		t.Error("anonymous MQTT client: connected, want a refusal")
 	}
 
 	// The session and its queued message are kept.
-	root.expect(t, 201, "PUT", "permissions/%2F/guest", fullPermissions)
+	root.Expect(t, 201, "PUT", "permissions/%2F/guest", fullPermissions)
 	messages := make(chan string, 1)
 	b.DialMQTT(t, "device", persistent, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { messages <- string(m.Payload()) })
@@ -105,16 +105,16 @@ func TestConfiguredAdminDisablesGuest(t *testing.T) {
 
 func TestGuestWithOwnPasswordIsKept(t *testing.T) {
 	b := harness.Start(t)
-	guest(b.Addresses).expect(t, 204, "PUT", "users/guest", `{"password":"changed","tags":"administrator"}`)
+	guest(b.Addresses).Expect(t, 204, "PUT", "users/guest", `{"password":"changed","tags":"administrator"}`)
 	restartWithAdmin(b)
-	client{b.HTTP, "guest", "changed"}.expect(t, 200, "GET", "permissions/%2F/guest", "")
+	client(b.HTTP, "guest", "changed").Expect(t, 200, "GET", "permissions/%2F/guest", "")
 }
 
 func TestGuestCreatedByAdminSurvivesRestart(t *testing.T) {
 	b := harness.Start(t)
-	restartWithAdmin(b).expect(t, 204, "PUT", "users/guest", `{"password":"guest","tags":"management"}`)
+	restartWithAdmin(b).Expect(t, 204, "PUT", "users/guest", `{"password":"guest","tags":"management"}`)
 	restartWithAdmin(b)
-	guest(b.Addresses).expect(t, 200, "GET", "whoami", "")
+	guest(b.Addresses).Expect(t, 200, "GET", "whoami", "")
 	expectLog(t, b.Output, "WRN", "guest has the default password")
 }
 
@@ -122,16 +122,16 @@ func TestAuditLog(t *testing.T) {
 	const hash = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"
 	b := harness.Start(t)
 	g := guest(b.Addresses)
-	anna := g.addUser(t, "anna", "management", "%2F")
-	anna.expect(t, 401, "DELETE", "users/guest", "")
-	g.expect(t, 200, "GET", "whoami", "")
-	g.expect(t, 200, "POST", "exchanges/%2F/amq.direct/publish", `{"properties":{},"routing_key":"k","payload":"x","payload_encoding":"string"}`)
-	g.expect(t, 204, "POST", "definitions", `{"users":[{"name":"bob","password_hash":"`+hash+`","tags":"administrator"}]}`)
-	g.expect(t, 204, "POST", "users/bulk-delete", `{"users":["bob"]}`)
-	g.expect(t, 201, "PUT", "policies/%2F/short", `{"pattern":"^x","definition":{"max-length":1}}`)
-	g.expect(t, 201, "PUT", "exchanges/%2F/events", `{"type":"fanout"}`)
-	g.expect(t, 201, "PUT", "topics/%2F/clicks", `{"partitions":1}`)
-	g.expect(t, 200, "POST", "backup", `{"directory":"`+t.TempDir()+`/copy"}`)
+	anna := addUser(t, g, "anna", "management", "%2F")
+	anna.Expect(t, 401, "DELETE", "users/guest", "")
+	g.Expect(t, 200, "GET", "whoami", "")
+	g.Expect(t, 200, "POST", "exchanges/%2F/amq.direct/publish", `{"properties":{},"routing_key":"k","payload":"x","payload_encoding":"string"}`)
+	g.Expect(t, 204, "POST", "definitions", `{"users":[{"name":"bob","password_hash":"`+hash+`","tags":"administrator"}]}`)
+	g.Expect(t, 204, "POST", "users/bulk-delete", `{"users":["bob"]}`)
+	g.Expect(t, 201, "PUT", "policies/%2F/short", `{"pattern":"^x","definition":{"max-length":1}}`)
+	g.Expect(t, 201, "PUT", "exchanges/%2F/events", `{"type":"fanout"}`)
+	g.Expect(t, 201, "PUT", "topics/%2F/clicks", `{"partitions":1}`)
+	g.Expect(t, 200, "POST", "backup", `{"directory":"`+t.TempDir()+`/copy"}`)
 
 	conn, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "orders")
@@ -165,7 +165,7 @@ func TestAuditLog(t *testing.T) {
 	} {
 		expectLog(t, b.Output, append(parts, "INF audit", "user=guest", "peer=127.")...)
 	}
-	for _, unwanted := range []string{anna.password, hash, "whoami", "/publish", "private-replies"} {
+	for _, unwanted := range []string{anna.Password, hash, "whoami", "/publish", "private-replies"} {
 		if strings.Contains(b.Output(), unwanted) {
 			t.Errorf("log contains %q, want it omitted", unwanted)
 		}
@@ -175,10 +175,10 @@ func TestAuditLog(t *testing.T) {
 func TestOverviewHidesOtherTenants(t *testing.T) {
 	b := harness.Start(t)
 	g := guest(b.Addresses)
-	g.expect(t, 201, "PUT", "vhosts/shop", "")
-	anna, monitor := g.addUser(t, "anna", "management", "shop"), g.addUser(t, "monitor", "monitoring", "shop")
-	anna.expect(t, 201, "PUT", "queues/shop/own", `{"durable":true}`)
-	anna.expect(t, 200, "POST", "exchanges/shop/amq.default/publish", `{"properties":{},"routing_key":"own","payload":"x","payload_encoding":"string"}`)
+	g.Expect(t, 201, "PUT", "vhosts/shop", "")
+	anna, monitor := addUser(t, g, "anna", "management", "shop"), addUser(t, g, "monitor", "monitoring", "shop")
+	anna.Expect(t, 201, "PUT", "queues/shop/own", `{"durable":true}`)
+	anna.Expect(t, 200, "POST", "exchanges/shop/amq.default/publish", `{"properties":{},"routing_key":"own","payload":"x","payload_encoding":"string"}`)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "hidden")
 	harness.Must(t, ch.Confirm(false))
@@ -187,21 +187,21 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 	harness.Must(t, err)
 
 	type totals struct{ queues, connections, consumers, messages, publishes, listeners int }
-	for c, want := range map[client]totals{anna: {1, 0, 0, 1, 1, 0}, monitor: {2, 1, 1, 2, 2, 4}} {
+	for c, want := range map[*harness.API]totals{&anna: {1, 0, 0, 1, 1, 0}, &monitor: {2, 1, 1, 2, 2, 4}} {
 		var o struct {
 			Objects   struct{ Queues, Connections, Consumers int } `json:"object_totals"`
 			Depth     struct{ Messages int }                       `json:"queue_totals"`
 			Stats     struct{ Publish int }                        `json:"message_stats"`
 			Listeners []any
 		}
-		harness.Must(t, json.Unmarshal([]byte(c.expect(t, 200, "GET", "overview", "")), &o))
+		harness.Must(t, json.Unmarshal([]byte(c.Expect(t, 200, "GET", "overview", "")), &o))
 		got := totals{o.Objects.Queues, o.Objects.Connections, o.Objects.Consumers, o.Depth.Messages, o.Stats.Publish, len(o.Listeners)}
 		if got != want {
-			t.Errorf("overview for %s: got %+v, want %+v", c.user, got, want)
+			t.Errorf("overview for %s: got %+v, want %+v", c.User, got, want)
 		}
 	}
 	for _, list := range []string{"vhosts", "queues", "exchanges", "bindings", "topics", "groups", "connections", "channels", "consumers"} {
-		if got := anna.expect(t, 200, "GET", list, ""); strings.Contains(got, `"/"`) {
+		if got := anna.Expect(t, 200, "GET", list, ""); strings.Contains(got, `"/"`) {
 			t.Errorf("%s for anna: got %s, want nothing of tenant /", list, got)
 		}
 	}
@@ -224,7 +224,7 @@ func TestOriginCheckAndAuditThroughFollower(t *testing.T) {
 	follower := c.Nodes[leader.ID%len(c.Nodes)]
 	g := guest(follower.Addresses)
 	checkCrossOrigin(t, g)
-	g.expect(t, 401, "GET", "definitions", "", "Host", "evil.example")
+	g.With("Host", "evil.example").Expect(t, 401, "GET", "definitions", "")
 	expectLog(t, follower.Output, "audit", "POST /api/definitions", "user=guest", "peer=127.")
 
 	conn, ch := follower.DialAMQP(t)

@@ -51,16 +51,13 @@ func TestJoiningNodeIsLive(t *testing.T) {
 			break
 		}
 	}
-	client := &http.Client{Timeout: harness.Timeout}
+	api := harness.API{URL: "http://" + web, Timeout: harness.Timeout}
 	for path, want := range map[string]int{
 		"/health/live": 200, "/health/ready": 503, "/metrics": 200, "/api/cluster": 503, "/api/overview": 503, "/": 200, // the console is static
 	} {
-		resp, err := client.Get("http://" + web + path)
-		harness.Must(t, err)
-		body, _ := io.ReadAll(resp.Body)
-		harness.Must(t, resp.Body.Close())
-		if resp.StatusCode != want || want == 503 && !strings.Contains(string(body), "waiting to join its cluster") {
-			t.Errorf("%s: %s %s", path, resp.Status, body)
+		status, body := api.Call(t, http.MethodGet, path, nil)
+		if status != want || want == 503 && !strings.Contains(body, "waiting to join its cluster") {
+			t.Errorf("GET %s: got %d %s, want %d", path, status, body, want)
 		}
 	}
 	harness.Must(t, cmd.Process.Signal(syscall.SIGTERM))

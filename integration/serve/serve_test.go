@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -171,24 +170,9 @@ func TestListenersOff(t *testing.T) {
 			t.Errorf("%s still listens on %s", name, addr)
 		}
 	}
-	if body := get(t, b, "/health/ready", http.StatusOK); !json.Valid(body) {
+	if body := b.API().Must(t, http.MethodGet, "/health/ready", nil); !json.Valid([]byte(body)) {
 		t.Errorf("ready says %q", body)
 	}
-}
-
-func get(t *testing.T, b *harness.Broker, path string, status int) []byte {
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+b.HTTP+path, nil)
-	harness.Must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != status {
-		t.Fatalf("GET %s: %d %v\n%s", path, resp.StatusCode, err, body)
-	}
-	return body
 }
 
 // /metrics and /api count the traffic of every protocol.
@@ -205,7 +189,7 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	}
 	var metrics string
 	harness.Wait(t, harness.Timeout, "trivium_queue_messages_ready 4", func() bool { // gauges are updated after the delivery
-		metrics = string(get(t, b, "/metrics", http.StatusOK))
+		metrics = b.API().Must(t, http.MethodGet, "/metrics", nil)
 		return strings.Contains(metrics, "trivium_queue_messages_ready 4\n") && strings.Contains(metrics, "trivium_queue_messages_unacked 0\n")
 	})
 	for _, want := range []string{
@@ -223,12 +207,12 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 		Messages                 int `json:"messages"`
 		Ready                    int `json:"messages_ready"`
 	}
-	harness.Must(t, json.Unmarshal(get(t, b, "/api/queues", http.StatusOK), &queues))
+	b.API().Get(t, "queues", &queues)
 	if len(queues) != 1 || queues[0].Name != "depth" || queues[0].Vhost != "/" || queues[0].Ready != 4 || queues[0].Messages != 4 || !queues[0].Durable {
 		t.Errorf("/api/queues: %+v", queues)
 	}
 	var overview map[string]any
-	harness.Must(t, json.Unmarshal(get(t, b, "/api/overview", http.StatusOK), &overview))
+	b.API().Get(t, "overview", &overview)
 	for _, key := range []string{"rabbitmq_version", "management_version", "node", "object_totals", "queue_totals", "listeners"} {
 		if _, ok := overview[key]; !ok {
 			t.Errorf("/api/overview lacks %s", key)

@@ -44,16 +44,16 @@ func TestShovelFollowsItsUsersPermissions(t *testing.T) {
 	c.publish("", from, "1")
 	c.expect(to, "1")
 	for _, only := range []string{from, to + "|amq.default"} {
-		a.grant(user.user, "^("+only+")$")
+		a.grant(user.User, "^("+only+")$")
 		c.publish("", from, "2")
 		a.await(name, "refused", func(s status) bool { return strings.Contains(s.Reason, "refused for user") })
 		c.expect(to)
-		a.grant(user.user, ".*")
+		a.grant(user.User, ".*")
 		c.expect(to, "2")
 		a.await(name, "no lag", status.idle)
 	}
-	a.addUser("policymaker", ".*").expect(http.StatusUnauthorized, "POST", statusPath(name)+"/start", nil)
-	a.addUser("management", ".*").expect(http.StatusNotFound, "GET", statusPath(name), nil)
+	a.addUser("policymaker", ".*").Expect(t, http.StatusUnauthorized, "POST", statusPath(name)+"/start", nil)
+	a.addUser("management", ".*").Expect(t, http.StatusNotFound, "GET", statusPath(name), nil)
 }
 
 func TestShovelCopiesExchangesAndStreamsThroughAQueueOfItsOwn(t *testing.T) {
@@ -67,8 +67,8 @@ func TestShovelCopiesExchangesAndStreamsThroughAQueueOfItsOwn(t *testing.T) {
 	c.publish("amq.direct", to, "new")
 	c.expect(to, "new")
 	for _, name := range []string{fromStream, fromExchange} {
-		a.must("DELETE", "parameters/shovel/%2F/"+name, nil)
-		if queues := a.must("GET", "queues?columns=name", nil); strings.Contains(string(queues), name) {
+		a.Must(t, "DELETE", "parameters/shovel/%2F/"+name, nil)
+		if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(string(queues), name) {
 			t.Errorf("queues after the deletion: got %s, want none of shovel %s", queues, name)
 		}
 	}
@@ -83,7 +83,7 @@ func TestShovelIsDeletedAfterItsMessages(t *testing.T) {
 			c.publish("", from, numbers(0, 3)...)
 			name := a.shovel(object{"src-uri": uri, "src-queue": from, "dest-queue": to, "src-delete-after": after})
 			harness.Wait(t, harness.Timeout, "the deletion of the shovel", func() bool {
-				code, _ := a.call("GET", statusPath(name), nil)
+				code, _ := a.Call(t, "GET", statusPath(name), nil)
 				return code == http.StatusNotFound
 			})
 			c.expect(to, numbers(0, moved)...)
@@ -97,39 +97,39 @@ func TestSecretsAreNeitherListedNorLogged(t *testing.T) {
 	b := harness.Start(t)
 	a, c := guest(t, b.Addresses), dial(t, b.Addresses)
 	const secret = "hunter2"
-	a.must("PUT", "users/peer", object{"password": secret, "tags": ""})
+	a.Must(t, "PUT", "users/peer", object{"password": secret, "tags": ""})
 	a.grant("peer", ".*")
 	from, to := c.queue(nil), c.queue(nil)
 	value := object{"src-uri": "amqp://peer:" + secret + "@" + b.AMQP, "src-queue": from, "dest-uri": "amqp://", "dest-queue": to}
-	a.addUser("policymaker", ".*").expect(http.StatusUnauthorized, "PUT", "parameters/shovel/%2F/s", object{"value": value})
+	a.addUser("policymaker", ".*").Expect(t, http.StatusUnauthorized, "PUT", "parameters/shovel/%2F/s", object{"value": value})
 	name := a.shovel(value)
 	a.awaitState(a.shovel(object{"src-uri": []string{"amqp://nobody:" + secret + "@" + b.AMQP}, "src-queue": from, "dest-queue": to}), "blocked")
 
 	var shown []byte
 	for _, uri := range []string{"amqp://u:" + secret + "/x@host", "amqp://u:1/" + secret + "@host", "http://u:" + secret + "@host"} {
-		code, response := a.call("PUT", "parameters/shovel/%2F/bad", object{"value": object{"src-uri": uri, "src-queue": from, "dest-uri": "amqp://"}})
+		code, response := a.Call(t, "PUT", "parameters/shovel/%2F/bad", object{"value": object{"src-uri": uri, "src-queue": from, "dest-uri": "amqp://"}})
 		shown = append(shown, response...)
 		if code != http.StatusBadRequest {
 			t.Errorf("URI %s: got status %d, want 400", uri, code)
 		}
 	}
 	for _, path := range []string{"shovels", "parameters", "parameters/shovel/%2F/" + name, "definitions"} {
-		shown = append(shown, a.must("GET", path, nil)...)
+		shown = append(shown, a.Must(t, "GET", path, nil)...)
 	}
 	if all := string(shown) + b.Output(); strings.Contains(all, secret) {
 		t.Errorf("got the password in a response or the log: %s", all)
 	}
 
-	export := json.RawMessage(a.must("GET", "definitions/%2F", nil))
-	a.must("POST", "definitions/%2F", export) // it keeps the stored password
+	export := json.RawMessage(a.Must(t, "GET", "definitions/%2F", nil))
+	a.Must(t, "POST", "definitions/%2F", export) // it keeps the stored password
 	c.publish("", from, "1")
 	c.expect(to, "1")
-	a.must("DELETE", statusPath(name), nil)
-	a.must("POST", "definitions/%2F", export)
+	a.Must(t, "DELETE", statusPath(name), nil)
+	a.Must(t, "POST", "definitions/%2F", export)
 	if s := a.awaitState(name, "stopped"); !strings.Contains(s.Reason, "password") {
 		t.Errorf("reason: got %q, want the missing password", s.Reason)
 	}
-	a.expect(http.StatusBadRequest, "POST", statusPath(name)+"/start", nil)
+	a.Expect(t, http.StatusBadRequest, "POST", statusPath(name)+"/start", nil)
 }
 
 func TestLocalShovelKeepsOrderAcrossALeaderKill(t *testing.T) {
@@ -166,9 +166,9 @@ func TestShovelsOfOneNameInTwoTenantsEachGetAllMessages(t *testing.T) {
 	var targets []string
 	for range 2 {
 		vhost, to := harness.Name("vhost"), c.queue(nil)
-		a.must("PUT", "vhosts/"+vhost, nil)
-		a.must("PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
-		a.must("PUT", "parameters/shovel/"+vhost+"/"+name, object{"value": object{
+		a.Must(t, "PUT", "vhosts/"+vhost, nil)
+		a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
+		a.Must(t, "PUT", "parameters/shovel/"+vhost+"/"+name, object{"value": object{
 			"src-uri": "amqp://", "src-exchange": "amq.direct", "src-exchange-key": name, "dest-uri": "amqp://", "dest-queue": to,
 		}})
 		targets = append(targets, to)

@@ -2,11 +2,8 @@
 package shovels
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -23,63 +20,29 @@ func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
 type object = map[string]any
 
-// api calls the HTTP API as a user whose password is its name.
+// api is a user at a node. Its password is its name.
 type api struct {
-	t    testing.TB
-	at   harness.Addresses
-	user string
+	harness.API
+	t  testing.TB
+	at harness.Addresses
 }
 
-func guest(t testing.TB, at harness.Addresses) api { return api{t, at, "guest"} }
+func guest(t testing.TB, at harness.Addresses) api { return api{at.API(), t, at} }
 
-func (a api) call(method, path string, body any) (status int, response []byte) {
-	a.t.Helper()
-	var content []byte
-	if body != nil {
-		var err error
-		content, err = json.Marshal(body)
-		harness.Must(a.t, err)
-	}
-	req, err := http.NewRequestWithContext(a.t.Context(), method, "http://"+a.at.HTTP+"/api/"+path, bytes.NewReader(content))
-	harness.Must(a.t, err)
-	req.SetBasicAuth(a.user, a.user)
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(a.t, err)
-	defer resp.Body.Close()
-	response, err = io.ReadAll(resp.Body)
-	harness.Must(a.t, err)
-	return resp.StatusCode, response
-}
-
-func (a api) must(method, path string, body any) []byte {
-	a.t.Helper()
-	status, response := a.call(method, path, body)
-	if status >= 300 {
-		a.t.Fatalf("%s %s: got %d %s, want success", method, path, status, response)
-	}
-	return response
-}
-
-func (a api) expect(want int, method, path string, body any) {
-	a.t.Helper()
-	if status, response := a.call(method, path, body); status != want {
-		a.t.Fatalf("%s %s as %s: got %d %s, want %d", method, path, a.user, status, response, want)
-	}
-}
+func (a api) as(user string) api { return api{a.As(user, user), a.t, a.at} }
 
 // addUser creates a user who may use the names that match pattern in the default virtual host.
 func (a api) addUser(tags, pattern string) api {
 	a.t.Helper()
 	name := harness.Name("user")
-	a.must("PUT", "users/"+name, object{"password": name, "tags": tags})
+	a.Must(a.t, "PUT", "users/"+name, object{"password": name, "tags": tags})
 	a.grant(name, pattern)
-	return api{a.t, a.at, name}
+	return a.as(name)
 }
 
 func (a api) grant(user, pattern string) {
 	a.t.Helper()
-	a.must("PUT", "permissions/%2F/"+user, object{"configure": pattern, "write": pattern, "read": pattern})
+	a.Must(a.t, "PUT", "permissions/%2F/"+user, object{"configure": pattern, "write": pattern, "read": pattern})
 }
 
 // shovel creates a shovel and returns its name. A missing URI is that of the default virtual host.
@@ -91,7 +54,7 @@ func (a api) shovel(value object) string {
 		}
 	}
 	name := harness.Name("shovel")
-	a.must("PUT", "parameters/shovel/%2F/"+name, object{"value": value})
+	a.Must(a.t, "PUT", "parameters/shovel/%2F/"+name, object{"value": value})
 	return name
 }
 
@@ -109,7 +72,7 @@ func statusPath(name string) string { return "shovels/vhost/%2F/" + name }
 // await waits until the status of a shovel satisfies cond.
 func (a api) await(name, what string, cond func(status) bool) (s status) {
 	a.t.Helper()
-	var raw []byte
+	var raw string
 	reached := false
 	defer func() {
 		if !reached {
@@ -117,8 +80,8 @@ func (a api) await(name, what string, cond func(status) bool) (s status) {
 		}
 	}()
 	harness.Wait(a.t, harness.Timeout, "shovel "+name+": "+what, func() bool {
-		s, raw = status{}, a.must("GET", statusPath(name), nil)
-		harness.Must(a.t, json.Unmarshal(raw, &s))
+		s, raw = status{}, a.Must(a.t, "GET", statusPath(name), nil)
+		harness.Must(a.t, json.Unmarshal([]byte(raw), &s))
 		return cond(s)
 	})
 	reached = true
@@ -134,7 +97,7 @@ func (a api) awaitState(name, state string) status {
 func (a api) start(queue, verb string, body object) string {
 	a.t.Helper()
 	var started struct{ Name string }
-	harness.Must(a.t, json.Unmarshal(a.must("POST", "queues/%2F/"+queue+"/"+verb, body), &started))
+	harness.Must(a.t, json.Unmarshal([]byte(a.Must(a.t, "POST", "queues/%2F/"+queue+"/"+verb, body)), &started))
 	return started.Name
 }
 

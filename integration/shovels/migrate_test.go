@@ -68,7 +68,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import", "'classic' in vhost '/': would pull 10000 messages",
 		"'busy' in vhost '/': left to its consumers", "'retry' in vhost '/': left to drain", "skipped: it is an MQTT subscription")
-	a.expect(http.StatusNotFound, "GET", "queues/%2F/classic", nil)
+	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/classic", nil)
 
 	stop, published := make(chan struct{}), make(chan int, 1)
 	live := dial(t, source)
@@ -92,8 +92,8 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	first := exec.CommandContext(t.Context(), harness.Binary(t), migrate...)
 	harness.Must(t, first.Start())
 	harness.Wait(t, 2*time.Minute, "the migration has begun", func() bool {
-		code, response := a.call("GET", statusPath("migrate.quorum")+"?columns=forwarded", nil)
-		return code == http.StatusOK && string(response) != `{"forwarded":0}`
+		code, response := a.Call(t, "GET", statusPath("migrate.quorum")+"?columns=forwarded", nil)
+		return code == http.StatusOK && response != `{"forwarded":0}`
 	})
 	node.Kill()
 	_ = first.Process.Kill() // it may have ended
@@ -142,8 +142,8 @@ func TestMigrationAcrossAKill(t *testing.T) {
 			t.Errorf("queue %s: got %q, want %q", queue, got, want)
 		}
 	}
-	a.expect(http.StatusNotFound, "GET", "queues/%2F/mqtt-subscription-xqos1", nil)
-	if shovels := string(a.must("GET", "shovels?columns=name,state", nil)); strings.Contains(shovels, "migrate.") || *rabbitMQPrefix == "" && !strings.Contains(shovels, "stopped") {
+	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/mqtt-subscription-xqos1", nil)
+	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Contains(shovels, "migrate.") || *rabbitMQPrefix == "" && !strings.Contains(shovels, "stopped") {
 		t.Errorf("shovels: got %s, want only stopped ones from the definitions", shovels)
 	}
 }

@@ -105,14 +105,14 @@ func TestConcurrentMovesTakeEachMessageOnce(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	from, to := c.queue(nil), c.queue(nil)
 	c.publish("", from, numbers(0, 500)...)
-	a.must("PUT", "policies/%2F/"+to, object{"pattern": "^" + to + "$", "definition": object{"max-length": 1}})
+	a.Must(t, "PUT", "policies/%2F/"+to, object{"pattern": "^" + to + "$", "definition": object{"max-length": 1}})
 	var moves []string
 	for range 3 {
 		move := a.start(from, "move", object{"queue": to})
 		a.awaitState(move, "blocked")
 		moves = append(moves, move)
 	}
-	a.must("DELETE", "policies/%2F/"+to, nil)
+	a.Must(t, "DELETE", "policies/%2F/"+to, nil)
 	for _, move := range moves {
 		a.awaitState(move, "finished")
 	}
@@ -147,9 +147,9 @@ func TestMoveFromPausedQueueWithOrderByKey(t *testing.T) {
 	}
 	harness.Must(t, c.next(from).Nack(false, true))
 	c.length(from) // it follows the nack
-	a.must("POST", "queues/%2F/"+from+"/pause", nil)
+	a.Must(t, "POST", "queues/%2F/"+from+"/pause", nil)
 	a.run(from, "move", object{"queue": to, "filter": object{"text": "stuck"}}, 2, 0)
-	a.must("POST", "queues/%2F/"+from+"/resume", nil)
+	a.Must(t, "POST", "queues/%2F/"+from+"/resume", nil)
 	c.expect(to, "stuck", "stuck too")
 	c.expect(from, "second", "fourth")
 }
@@ -203,11 +203,11 @@ func TestForgedDeathNeedsTheCreatorsPermissions(t *testing.T) {
 	if s := user.run(dead, "redrive", object{}, 1, 1); !strings.Contains(s.LastError, "refused for user") {
 		t.Errorf("last error: got %q, want a missing permission", s.LastError)
 	}
-	user.expect(http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": secret})
-	user.expect(http.StatusUnauthorized, "POST", "queues/%2F/"+secret+"/move", object{"queue": allowed})
+	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": secret})
+	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+secret+"/move", object{"queue": allowed})
 	vhost := harness.Name("vhost")
-	a.must("PUT", "vhosts/"+vhost, nil)
-	user.expect(http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": allowed, "vhost": vhost})
+	a.Must(t, "PUT", "vhosts/"+vhost, nil)
+	user.Expect(t, http.StatusUnauthorized, "POST", "queues/%2F/"+dead+"/move", object{"queue": allowed, "vhost": vhost})
 	c.expect(secret)
 	c.expect(allowed, allowed)
 	c.expect(dead, secret)
@@ -217,9 +217,9 @@ func TestInvalidMovesAreRefused(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
 	queue, stream := c.queue(nil), c.queue(amqp.Table{"x-queue-type": "stream"})
-	a.expect(http.StatusBadRequest, "POST", "queues/%2F/"+queue+"/move", object{"queue": queue})
-	a.expect(http.StatusBadRequest, "POST", "queues/%2F/"+queue+"/move", object{})
-	a.expect(http.StatusBadRequest, "POST", "queues/%2F/"+stream+"/move", object{"queue": queue})
-	a.expect(http.StatusNotFound, "POST", "queues/%2F/"+queue+"/move", object{"queue": "missing"})
-	a.expect(http.StatusNotFound, "POST", "queues/%2F/missing/move", object{"queue": queue})
+	a.Expect(t, http.StatusBadRequest, "POST", "queues/%2F/"+queue+"/move", object{"queue": queue})
+	a.Expect(t, http.StatusBadRequest, "POST", "queues/%2F/"+queue+"/move", object{})
+	a.Expect(t, http.StatusBadRequest, "POST", "queues/%2F/"+stream+"/move", object{"queue": queue})
+	a.Expect(t, http.StatusNotFound, "POST", "queues/%2F/"+queue+"/move", object{"queue": "missing"})
+	a.Expect(t, http.StatusNotFound, "POST", "queues/%2F/missing/move", object{"queue": queue})
 }

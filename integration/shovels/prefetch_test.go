@@ -22,7 +22,7 @@ func largeBodies() (list []string) {
 func (a api) fullQueue(c client) (queue string, open func()) {
 	queue = c.queue(nil)
 	policy := "policies/%2F/" + queue
-	a.must("PUT", policy, object{"pattern": "^" + queue + "$", "definition": object{"max-length": 1, "overflow": "reject-publish"}})
+	a.Must(a.t, "PUT", policy, object{"pattern": "^" + queue + "$", "definition": object{"max-length": 1, "overflow": "reject-publish"}})
 	harness.Wait(c.t, harness.Timeout, "the queue to refuse messages", func() bool {
 		confirm, err := c.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{})
 		harness.Must(c.t, err)
@@ -32,7 +32,7 @@ func (a api) fullQueue(c client) (queue string, open func()) {
 		for range c.length(queue) {
 			harness.Must(c.t, c.next(queue).Ack(false))
 		}
-		a.must("DELETE", policy, nil)
+		a.Must(a.t, "DELETE", policy, nil)
 	}
 }
 
@@ -79,5 +79,5 @@ func TestRemoteMQTTWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 	}
 	open()
 	c.expectBodies(to, bodies)
-	a.must("DELETE", statusPath(name), nil)
+	a.Must(t, "DELETE", statusPath(name), nil)
 }

@@ -132,13 +132,13 @@ func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 	a.awaitState(name, "blocked")
 	lost := harness.Receive(t, accepted)
 	harness.Must(t, lost.client.Close())
-	a.must("DELETE", statusPath(name)+"/restart", nil)
+	a.Must(t, "DELETE", statusPath(name)+"/restart", nil)
 	next := harness.Receive(t, accepted)
 	const toSubscribe = 12 // at most
 	harness.Wait(t, harness.Timeout, "the shovel keeps asking for the consumers", func() bool { return next.requests.Load() > toSubscribe })
 	harness.Must(t, lost.server.Close())
 	c.expectSequence(to, 5, nil)
-	a.must("DELETE", statusPath(name), nil)
+	a.Must(t, "DELETE", statusPath(name), nil)
 }
 
 func TestRemoteStreamResumesAfterRestarts(t *testing.T) {
@@ -167,7 +167,7 @@ func TestTopicIsMirroredBothWaysBetweenTwoNodes(t *testing.T) {
 		t.Run(fmt.Sprintf("pulls=%t", pulls), func(t *testing.T) {
 			t.Parallel()
 			nodes := []*harness.Broker{harness.Start(t), harness.Start(t)}
-			guest(t, nodes[0].Addresses).must("PUT", "topics/%2F/"+topic, object{"partitions": 3})
+			guest(t, nodes[0].Addresses).Must(t, "PUT", "topics/%2F/"+topic, object{"partitions": 3})
 			var names []string
 			for i, node := range nodes {
 				value := object{"src-uri": "kafka://", "src-topic": topic, "dest-uri": "kafka://", "dest-topic": topic}

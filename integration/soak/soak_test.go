@@ -5,12 +5,9 @@ package soak
 import (
 	"flag"
 	"fmt"
-	"io"
 	"io/fs"
-	"net/http"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -47,7 +44,7 @@ func resources(t *testing.T, b *harness.Broker) []*resource {
 		return func() float64 { return dirSize(filepath.Join(b.Dir, dir)) / mib }
 	}
 	gauge := func(name string, unit float64) func() float64 {
-		return func() float64 { return metric(t, b, name) / unit }
+		return func() float64 { return b.Metric(t, name) / unit }
 	}
 	return []*resource{
 		{name: "wal/ MiB", read: disk("wal"), level: peak, slack: 65}, // one file
@@ -115,21 +112,4 @@ func dirSize(dir string) (size float64) {
 		return nil
 	})
 	return size
-}
-
-func metric(t *testing.T, b *harness.Broker, name string) float64 {
-	t.Helper()
-	client := http.Client{Timeout: harness.Timeout}
-	resp, err := client.Get("http://guest:guest@" + b.HTTP + "/metrics")
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	page, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	_, rest, _ := strings.Cut(string(page), "\n"+name+" ")
-	text, _, _ := strings.Cut(rest, "\n")
-	v, err := strconv.ParseFloat(text, 64)
-	if err != nil {
-		t.Fatalf("metric %s = %q (%s), want a number", name, text, resp.Status)
-	}
-	return v
 }

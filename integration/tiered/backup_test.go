@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
@@ -15,7 +16,7 @@ func TestBackupsOutliveTheObjectsOfTheirCluster(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const n = 4 * perMiB
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	b := harness.Start(t, append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s")...)
 	declareStream(t, b.Addresses, "history")
 	newProducer(t, b.Addresses, "history").write(t, n)

@@ -10,13 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 )
 
 // BenchmarkRemoteReplay replays a local and a remote topic in turn with a Kafka client. Meanwhile an
 // AMQP client measures the time from a publish to its delivery. Run it with -benchtime 1x.
 func BenchmarkRemoteReplay(b *testing.B) {
 	const mib, rounds = 512, 3
-	s3 := harness.StartS3(b)
+	s3 := s3server.Start(b)
 	node := harness.Start(b, append(s3.Args(), "--tiered-storage-enabled")...)
 	admin := kadm.NewClient(node.DialKafka(b))
 	for _, topic := range [][2]string{{"remote", "0"}, {"local", "-1"}} {

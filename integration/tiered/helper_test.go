@@ -6,10 +6,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -48,7 +46,7 @@ func checkMessage(t testing.TB, reader string, n int, body []byte) {
 }
 
 // evictAtOnce returns the flags for small segments that are evicted once they are uploaded.
-func evictAtOnce(s3 *harness.S3) []string {
+func evictAtOnce(s3 *s3server.Server) []string {
 	return append(s3.Args(), "--tiered-storage-enabled", "--tiered-storage-local-retention", "0s", "--storage-flush-size", "1MiB")
 }
 
@@ -182,26 +180,7 @@ func replayAMQP(t testing.TB, at harness.Addresses, stream string, n int) {
 // metric returns the sum of the series of a metric of tiered storage.
 func metric(t testing.TB, at harness.Addresses, name string) float64 {
 	t.Helper()
-	return series(t, at, "trivium_tier_"+name)
-}
-
-// series returns the sum of the series of a metric.
-func series(t testing.TB, at harness.Addresses, name string) (sum float64) {
-	t.Helper()
-	resp, err := http.Get("http://" + at.HTTP + "/metrics")
-	harness.Must(t, err)
-	defer resp.Body.Close()
-	page, err := io.ReadAll(resp.Body)
-	harness.Must(t, err)
-	for line := range strings.Lines(string(page)) {
-		labeled, value, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if labeled == name || strings.HasPrefix(labeled, name+"{") {
-			v, err := strconv.ParseFloat(value, 64)
-			harness.Must(t, err)
-			sum += v
-		}
-	}
-	return sum
+	return at.MetricOrZero(t, "trivium_tier_"+name)
 }
 
 // awaitEvicted waits until a node has at least the given MiB in the store, and no local segment.
@@ -213,7 +192,7 @@ func awaitEvicted(t testing.TB, at harness.Addresses, mib int) {
 }
 
 // segmentKeys lists the objects of segments.
-func segmentKeys(t testing.TB, s3 *harness.S3) (keys []string) {
+func segmentKeys(t testing.TB, s3 *s3server.Server) (keys []string) {
 	t.Helper()
 	harness.Must(t, s3.Store().List(t.Context(), "", func(o objectstore.Info) error {
 		if strings.Contains(o.Key, "/segments/") {
@@ -225,7 +204,7 @@ func segmentKeys(t testing.TB, s3 *harness.S3) (keys []string) {
 }
 
 // damage changes a byte in the middle of an object, and returns the previous content.
-func damage(t testing.TB, s3 *harness.S3, key string) (intact []byte) {
+func damage(t testing.TB, s3 *s3server.Server, key string) (intact []byte) {
 	t.Helper()
 	intact, err := objectstore.GetBytes(t.Context(), s3.Store(), key, 1<<30)
 	harness.Must(t, err)

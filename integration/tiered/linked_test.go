@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -14,7 +15,7 @@ func TestLinkedSegmentIsUploadedBackedUpAndEvicted(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const n = 80 * perMiB
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	args := append(s3.Args(), "--tiered-storage-enabled")
 	b := harness.Start(t, args...)
 	links := func() int {

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
@@ -28,7 +29,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const n = 4 * perMiB
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	b := harness.Start(t, evictAtOnce(s3)...)
 	declareStream(t, b.Addresses, "history")
 	_, ch := b.DialAMQP(t)
@@ -105,7 +106,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const n = 6 * perMiB
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	b := harness.Start(t, append(evictAtOnce(s3), "--tiered-storage-delete-delay", "0s")...)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "orders")
@@ -156,7 +157,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	b := harness.Start(t, evictAtOnce(s3)...)
 	admin := kadm.NewClient(b.DialKafka(t))
 	_, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"remote.storage.enable": new("true"), "local.retention.ms": new("-1")}, "events")
@@ -175,7 +176,7 @@ func TestClusterKeepsHistoryAcrossKillsOfTheLeader(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const mib = 12
-	s3 := harness.StartS3(t)
+	s3 := s3server.Start(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1, Args: evictAtOnce(s3)})
 	harness.Must(t, c.WaitHealthy(patience))
 	declareStream(t, c.Nodes[0].Addresses, "history")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/harness/s3server"
 )
 
 var size = flag.Int("size", 0, "MiB that TestHistoryLargerThanTheVolume writes; 0 skips it")
@@ -34,7 +35,7 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 	total := *size * perMiB
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
-			s3 := harness.StartS3(t)
+			s3 := s3server.Start(t)
 			config := harness.ClusterConfig{Nodes: nodes, Guest: true, DataGroups: 1, Args: append(s3.Args(), "--tiered-storage-enabled")}
 			for range nodes {
 				config.Dirs = append(config.Dirs, mountVolume(t, volume))
@@ -57,7 +58,7 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 			s3.Stop()
 			harness.Wait(t, patience, "the metric of the outage", func() bool { return metric(t, at, "store_up") == 0 })
 			harness.Wait(t, 5*patience, "the disk alarm or the last message", func() bool {
-				return p.acked.Load() == int64(total) || series(t, at, "trivium_alarm") > 0
+				return p.acked.Load() == int64(total) || at.MetricOrZero(t, "trivium_alarm") > 0
 			})
 			t.Logf("the producer reached %d MiB during the outage", p.acked.Load()/perMiB)
 			s3.Start()

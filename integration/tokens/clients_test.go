@@ -6,10 +6,8 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -220,21 +218,11 @@ func basic(user, password string) string {
 
 // request sends an API request and returns the body of a successful response.
 func request(at harness.Addresses, authorization, method, path, body string) (string, error) {
-	req, err := http.NewRequest(method, "http://"+at.HTTP+"/api/"+path, strings.NewReader(body))
-	if err != nil {
-		return "", err
+	resp, err := at.API().With("Authorization", authorization).Send(method, path, body)
+	if resp.Status >= http.StatusMultipleChoices {
+		return "", refusedIf(resp.Status == http.StatusUnauthorized, fmt.Errorf("%s %s: %d %s", method, path, resp.Status, resp.Body))
 	}
-	req.Header.Set("Authorization", authorization)
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if resp.StatusCode >= http.StatusMultipleChoices {
-		return "", refusedIf(resp.StatusCode == http.StatusUnauthorized, fmt.Errorf("%s %s: %s %s", method, path, resp.Status, text))
-	}
-	return string(text), err
+	return resp.Body, err
 }
 
 // put is a PUT request by guest.

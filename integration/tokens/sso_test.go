@@ -1,7 +1,6 @@
 package tokens
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -20,22 +19,17 @@ type browser struct {
 
 func (b *browser) do(n *harness.Node, method, path string, body map[string]string) (status int, answer map[string]any) {
 	b.t.Helper()
-	text, err := json.Marshal(body)
+	api := harness.API{URL: "http://" + n.HTTP, Header: b.header}.With("Host", "mq.example.com")
+	resp, err := api.Send(method, path, body)
 	harness.Must(b.t, err)
-	req, err := http.NewRequest(method, "http://"+n.HTTP+path, bytes.NewReader(text))
-	harness.Must(b.t, err)
-	req.Host = "mq.example.com"
-	req.Header = b.header.Clone()
-	resp, err := http.DefaultClient.Do(req)
-	harness.Must(b.t, err)
-	defer resp.Body.Close()
-	_ = json.NewDecoder(resp.Body).Decode(&answer) // some responses have no body
+	_ = json.Unmarshal([]byte(resp.Body), &answer) // some responses have no body
 	if proof, ok := answer["csrf_token"].(string); ok {
-		cookie := resp.Cookies()[0]
+		cookie, err := http.ParseSetCookie(resp.Header.Get("Set-Cookie"))
+		harness.Must(b.t, err)
 		b.header.Set("Cookie", cookie.Name+"="+cookie.Value)
 		b.header.Set("X-CSRF-Token", proof)
 	}
-	return resp.StatusCode, answer
+	return resp.Status, answer
 }
 
 // authorize starts a login and returns the body that finishes it.

@@ -1,4 +1,4 @@
-package harness
+package mqtt
 
 import (
 	"context"
@@ -9,19 +9,20 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
 
-// InProcess runs a node with an MQTT listener inside the test's own process and
+// inProcess runs a node with an MQTT listener inside the test's own process and
 // ends it with the test. Only for tests that need limits the binary has no
-// setting for, or that look at the node's heap; all others use Start or Shared.
-func InProcess(t testing.TB, limits mqtt.Limits) Addresses {
+// setting for, or that look at the node's heap; all others use the binary.
+func inProcess(t testing.TB, limits mqtt.Limits) harness.Addresses {
 	t.Helper()
 	log := zerolog.New(os.Stderr).Level(zerolog.WarnLevel)
 	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), Logger: log, Version: "test"})
-	Must(t, err)
-	Must(t, b.WaitReady(t.Context()))
+	must(t, err)
+	must(t, b.WaitReady(t.Context()))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(errors.Join(err, b.Close(context.Background())))
@@ -29,11 +30,11 @@ func InProcess(t testing.TB, limits mqtt.Limits) Addresses {
 	server, served := mqtt.NewServer(mqtt.Config{Broker: b, Logger: log, Limits: limits}), make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		if err := errors.Join(server.Shutdown(ctx), <-served, b.Close(ctx)); err != nil {
 			t.Errorf("shut down node: %v", err)
 		}
 	})
-	return Addresses{MQTT: l.Addr().String()}
+	return harness.Addresses{MQTT: l.Addr().String()}
 }

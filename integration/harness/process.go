@@ -1,0 +1,211 @@
+package harness
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+const (
+	startTimeout = 60 * time.Second
+	stopTimeout  = 20 * time.Second
+	dumpTimeout  = 3 * time.Second // time for a hung process to dump its stacks
+)
+
+// Process is a server that can be started again after it has ended. Trivium, its peers and the
+// S3 server all run as one. On Linux it does not outlive the program that started it.
+type Process struct {
+	Argv         []string
+	Env          []string      // nil inherits the environment
+	Logs         string        // if set, the output is also appended to this file
+	Ready        func() bool   // polled by Start; nil waits for Trivium's ready line
+	StartTimeout time.Duration // 0 is a minute
+
+	cmd  *exec.Cmd
+	out  *output
+	done chan struct{} // closed when the process has ended
+	err  error         // result of Wait, valid after done is closed
+}
+
+// Listening returns a Process.Ready that waits until all addresses accept connections.
+func Listening(addresses ...string) func() bool {
+	return func() bool {
+		for _, addr := range addresses {
+			conn, err := net.DialTimeout("tcp", addr, time.Second)
+			if err != nil || conn.Close() != nil {
+				return false
+			}
+		}
+		return true
+	}
+}
+
+// Healthy returns a Process.Ready that waits until a path of an HTTP server answers with success.
+func Healthy(address, path string) func() bool {
+	return func() bool {
+		_, err := API{URL: "http://" + address, Timeout: Timeout}.Try(http.MethodGet, path, nil)
+		return err == nil
+	}
+}
+
+// Start starts the process and waits until it is ready.
+func (p *Process) Start() error {
+	if err := p.spawn(); err != nil {
+		return err
+	}
+	timeout := cmp.Or(p.StartTimeout, startTimeout)
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	var readyLine <-chan struct{} = p.out.ready
+	var poll <-chan time.Time
+	if p.Ready != nil {
+		ticker := time.NewTicker(20 * time.Millisecond)
+		defer ticker.Stop()
+		readyLine, poll = nil, ticker.C
+	}
+	for {
+		select {
+		case <-readyLine:
+			return nil
+		case <-poll:
+			if p.Ready() {
+				return nil
+			}
+		case <-p.done:
+			return fmt.Errorf("%s ended before it was ready: %w\n%s", p.Argv[0], p.err, p.Output())
+		case <-timer.C:
+			p.Kill()
+			return fmt.Errorf("%s is not ready after %v\n%s", p.Argv[0], timeout, p.Output())
+		}
+	}
+}
+
+func (p *Process) spawn() error {
+	out := newOutput()
+	var to io.Writer = out
+	closeLog := func() {}
+	if p.Logs != "" {
+		log, err := os.OpenFile(p.Logs, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+		if err != nil {
+			return err
+		}
+		to = io.MultiWriter(out, log)
+		closeLog = func() { _ = log.Close() }
+	}
+	cmd := exec.Command(p.Argv[0], p.Argv[1:]...)
+	cmd.Stdout, cmd.Stderr = to, to
+	cmd.Env = p.Env
+	cmd.WaitDelay = stopTimeout // a child may keep the output open
+	dieWithParent(cmd)
+	if err := cmd.Start(); err != nil {
+		closeLog()
+		return fmt.Errorf("start %s: %w", p.Argv[0], err)
+	}
+	done := make(chan struct{})
+	p.cmd = cmd
+	p.out = out
+	p.done = done
+	go func() {
+		p.err = cmd.Wait()
+		closeLog()
+		close(done)
+	}()
+	return nil
+}
+
+// KillOnCleanup kills the process when the test ends, and logs its output if the test failed.
+func (p *Process) KillOnCleanup(t testing.TB) {
+	t.Cleanup(func() {
+		p.Kill()
+		if t.Failed() && p.cmd != nil {
+			t.Logf("output of %s (end):\n%s", p.Argv[0], p.Output())
+		}
+	})
+}
+
+// Kill ends the process, if there is one, with SIGKILL and waits for it.
+func (p *Process) Kill() {
+	if p.cmd == nil {
+		return
+	}
+	_ = p.cmd.Process.Kill()
+	<-p.done
+}
+
+// Terminate sends SIGTERM and returns the exit code. If the process hangs, Terminate
+// triggers a goroutine dump, kills it and returns an error.
+func (p *Process) Terminate() (code int, err error) {
+	_ = p.Signal(syscall.SIGTERM)
+	timer := time.NewTimer(stopTimeout)
+	defer timer.Stop()
+	select {
+	case <-p.done:
+	case <-timer.C:
+		err = fmt.Errorf("%s still runs %v after SIGTERM\n%s", p.Argv[0], stopTimeout, p.Output())
+		_ = p.Signal(syscall.SIGQUIT)
+		select {
+		case <-p.done:
+		case <-time.After(dumpTimeout):
+		}
+		p.Kill()
+	}
+	return p.cmd.ProcessState.ExitCode(), err
+}
+
+// Signal sends a signal to the process.
+func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
+
+// Ended returns a channel that is closed when the current process exits.
+func (p *Process) Ended() <-chan struct{} { return p.done }
+
+// PID is the process id.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// Output returns the tail of the process's stdout and stderr.
+func (p *Process) Output() string {
+	if p.out == nil {
+		return ""
+	}
+	return p.out.tail()
+}
+
+// Memory returns the current resident memory and its peak since Start or ResetPeak, in
+// bytes. ok is false if the OS does not report them.
+func (p *Process) Memory() (now, peak int64, ok bool) {
+	values := p.procValues("status")
+	now, peak = values["VmRSS"]<<10, values["VmHWM"]<<10
+	return now, peak, now > 0 && peak > 0
+}
+
+// ResetPeak resets the peak resident memory to the current value.
+func (p *Process) ResetPeak() {
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.PID()), []byte("5"), 0) // on failure the peak since Start remains
+}
+
+// WrittenBytes returns the bytes that the process has passed to the disk, less those that it
+// deleted before write-back. It is 0 if the OS does not report them.
+func (p *Process) WrittenBytes() int64 {
+	values := p.procValues("io")
+	return values["write_bytes"] - values["cancelled_write_bytes"]
+}
+
+// procValues returns the numbers in a file of /proc/PID whose lines have the form "name: value".
+func (p *Process) procValues(file string) map[string]int64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.PID(), file)) // the result is empty without /proc
+	values := map[string]int64{}
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) >= 2 {
+			values[strings.TrimSuffix(words[0], ":")], _ = strconv.ParseInt(words[1], 10, 64)
+		}
+	}
+	return values
+}

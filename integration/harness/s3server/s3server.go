@@ -1,0 +1,101 @@
+// Package s3server runs MinIO for tests. It is apart from package harness, so that other tests do
+// not link the S3 client.
+package s3server
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/storage/objectstore"
+	"github.com/trivium-mq/trivium/storage/objectstore/s3"
+)
+
+// The credentials and the bucket of every S3 server of the tests.
+const (
+	AccessKey = "TESTACCESSKEYID"
+	SecretKey = "test-secret-access-key"
+	Bucket    = "trivium"
+)
+
+// Server is a MinIO server with one bucket, running or stopped.
+type Server struct {
+	Endpoint string // URL
+
+	t       testing.TB
+	address string
+	process harness.Process
+}
+
+// Start starts an S3 server with an empty bucket, and ends it with the test. It puts the
+// server's credentials in the environment of the test process, which brokers and commands inherit.
+func Start(t testing.TB) *Server {
+	t.Helper()
+	bin := minioBinary(t)
+	address, err := harness.FreeAddress()
+	harness.Must(t, err)
+	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": AccessKey, "AWS_SECRET_ACCESS_KEY": SecretKey, "AWS_SESSION_TOKEN": "", "AWS_REGION": "us-east-1"} {
+		harness.Must(t, os.Setenv(name, value)) // t.Setenv would rule out parallel tests
+	}
+	s := &Server{Endpoint: "http://" + address, t: t, address: address}
+	s.process = harness.Process{
+		Argv:  []string{bin, "server", "--quiet", "--address", address, "--certs-dir", t.TempDir(), t.TempDir()},
+		Env:   append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"),
+		Ready: harness.Healthy(address, "/minio/health/cluster"),
+	}
+	t.Cleanup(s.Stop)
+	s.Start()
+	return s
+}
+
+// minioBinary returns the server on the PATH, or the one that `make clients` installs.
+func minioBinary(t testing.TB) string {
+	t.Helper()
+	slow.Skip(t)
+	cache := cmp.Or(os.Getenv("XDG_CACHE_HOME"), filepath.Join(os.Getenv("HOME"), ".cache"))
+	for _, name := range []string{"minio", filepath.Join(cache, "trivium", "minio", "bin", "minio")} {
+		if bin, err := exec.LookPath(name); err == nil {
+			return bin
+		}
+	}
+	harness.Missing(t, "minio")
+	return ""
+}
+
+// Start starts the server again after Stop, with the same objects and address, and waits until it serves the bucket.
+func (s *Server) Start() {
+	s.t.Helper()
+	harness.Must(s.t, s.process.Start())
+	client, err := minio.New(s.address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")})
+	harness.Must(s.t, err)
+	harness.Wait(s.t, time.Minute, "the S3 server has the bucket", func() bool {
+		err := client.MakeBucket(context.Background(), Bucket, minio.MakeBucketOptions{})
+		return err == nil || minio.ToErrorResponse(err).StatusCode == http.StatusConflict
+	})
+}
+
+// Stop ends the server with SIGKILL and waits for it.
+func (s *Server) Stop() { s.process.Kill() }
+
+// Args returns the flags that make a broker or a command use the bucket.
+func (s *Server) Args() []string {
+	return []string{"--object-store-bucket", Bucket, "--object-store-endpoint", s.Endpoint}
+}
+
+// Store returns a client for the bucket.
+func (s *Server) Store() objectstore.Store {
+	s.t.Helper()
+	store, err := s3.New(s3.Config{Bucket: Bucket, Endpoint: s.Endpoint})
+	harness.Must(s.t, err)
+	return store
+}
