@@ -504,6 +504,7 @@ func (b *Broker) close(ctx context.Context) error {
 	b.Groups.Close()
 	b.Host.Close()
 	b.Inboxes.Close()
+	b.Transactions.Close()
 	for _, c := range b.Connections() {
 		c.Close()
 	}

@@ -195,7 +195,8 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 		defer cancel()
 	}
 	var uncertain error
-	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+	retry := kernel.Backoff{Min: retryMin, Max: retryMax}
+	for {
 		changed := c.Changed()
 		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message))
 		if err == nil || !kernel.Unserved(err) {
@@ -211,7 +212,7 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 		}
 		select {
 		case <-changed:
-		case <-time.After(pause):
+		case <-time.After(retry.Next()):
 		case <-ctx.Done():
 		}
 		switch {

@@ -94,16 +94,15 @@ type Service struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	mu  sync.Mutex
-	led map[kernel.Location]*leaderServer
+	led *leader.Terms[*leaderServer]
 }
 
 // New registers the services and starts sampling. Call it before the Host runs leaders.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, name: cfg.Node.Identity.Node, led: map[kernel.Location]*leaderServer{}}
+	s := &Service{cfg: cfg, name: cfg.Node.Identity.Node}
 	s.process = &processServer{s: s, started: time.Now()}
 	s.searchSlots = newSearchSlots()
-	cfg.Host.OnLead(s.lead)
+	s.led = leader.NewTerms(cfg.Host, leader.TermConfig[*leaderServer]{InMemory: true, Open: s.open})
 	var ctx context.Context
 	ctx, s.stop = context.WithCancel(context.Background())
 	s.running.Go(func() { every(ctx, s.sample) })
@@ -117,32 +116,19 @@ func (s *Service) Close() {
 	s.running.Wait()
 }
 
-// lead serves the statistics of a data group for one term.
-func (s *Service) lead(l *leader.Leader) {
+// open serves the statistics of a data group for one term.
+func (s *Service) open(ctx context.Context, l *leader.Leader) *leaderServer {
 	server, loc := &leaderServer{s: s, l: l}, l.Location()
-	s.cfg.Router.Register(l.Context(), loc, &statuspb.Leader_ServiceDesc, server)
-	s.cfg.Router.Register(l.Context(), loc, &statuspb.Search_ServiceDesc, &searchServer{groups: s.cfg.Groups, location: loc, slots: s.searchSlots})
+	s.cfg.Router.Register(ctx, loc, &statuspb.Leader_ServiceDesc, server)
+	s.cfg.Router.Register(ctx, loc, &statuspb.Search_ServiceDesc, &searchServer{groups: s.cfg.Groups, location: loc, slots: s.searchSlots})
 	if loc.Process != 0 {
-		s.cfg.Router.Register(l.Context(), loc, &statuspb.Process_ServiceDesc, s.process)
+		s.cfg.Router.Register(ctx, loc, &statuspb.Process_ServiceDesc, s.process)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.led[loc] = server
+	return server
 }
 
 // leaders returns the servers of the data groups that this node leads, including the one in memory.
-func (s *Service) leaders() (list []*leaderServer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for loc, server := range s.led {
-		if server.l.Context().Err() != nil {
-			delete(s.led, loc)
-		} else {
-			list = append(list, server)
-		}
-	}
-	return list
-}
+func (s *Service) leaders() []*leaderServer { return slices.Collect(s.led.All()) }
 
 // Leads reports whether this node serves loc.
 func (s *Service) Leads(loc kernel.Location) bool {

@@ -4,6 +4,9 @@
 // process's in-memory group. The catalog is the only source of truth for topics and share groups:
 // a leader creates, configures and drops them in its store until the store matches the node's
 // view. It also tracks consumers, and decides when an unused queue is deleted.
+//
+// Services that work at a leader use [Terms] for the state of a term, [Supervisor] for workers that
+// follow the catalog, and [Sweeper] or [Leader.DeleteKeys] for the keys of deleted objects.
 package leader
 
 import (
@@ -59,7 +62,7 @@ type Host struct {
 	// Constant after Start.
 	router        *rpc.Router
 	groups        *datagroup.Client
-	onLead        []func(*Leader)
+	onLead        []func(*Leader) // see NewTerms
 	onKV          []func(group uint32, index uint64, kvs []kernel.KV)
 	onDeadLetters func(*store.DeadLetterBatch)
 	forwarder     Forwarder // may be nil
@@ -90,10 +93,6 @@ func NewHost(cfg Config) *Host {
 	h.revision.CompareAndSwap(0, cfg.View.Revision())
 	return h
 }
-
-// OnLead adds a hook that is called for each new leader before it serves. The store then shows
-// all writes of earlier terms. fn must return quickly.
-func (h *Host) OnLead(fn func(*Leader)) { h.onLead = append(h.onLead, fn) }
 
 // OnKV adds a hook for the key-value writes that any replica applies; see store.Config.Watch.
 func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []kernel.KV)) {

@@ -25,7 +25,7 @@ type Inboxes interface {
 	PauseDelivery(paused bool)
 }
 
-// SetInboxes sets the server of the leader's inbox topics. Only an OnLead hook may call it.
+// SetInboxes sets the server of the leader's inbox topics. Only TermConfig.Open may call it.
 func (l *Leader) SetInboxes(x Inboxes) { l.inboxes = x }
 
 // Inboxes returns the value given to SetInboxes, or nil.

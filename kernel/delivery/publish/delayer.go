@@ -32,8 +32,17 @@ type delayer struct {
 	wake   chan struct{} // signaled by an append to an empty level
 }
 
-func newDelayer(ctx context.Context, s *Service, t *metacache.Tenant, l *leader.Leader, topic *routing.Topic) *delayer {
-	return &delayer{s: s, ctx: ctx, t: t, leader: l, topic: topic, levels: make([]delayLevel, topic.Partitions), wake: make(chan struct{}, 1)}
+// planDelayers asks for a delayer for each tenant that has a delay topic.
+func (s *Service) planDelayers(add func(leader.Job[string])) {
+	for _, t := range s.cfg.View.Tenants() {
+		topic, ok := t.Table().Topic(kernel.Delay, routing.DelayTopic)
+		if !ok {
+			continue
+		}
+		add(leader.Job[string]{Key: t.Name(), At: topic.Location, Version: topic.Created, New: func(l *leader.Leader) leader.Worker {
+			return &delayer{s: s, t: t, leader: l, topic: topic, levels: make([]delayLevel, topic.Partitions), wake: make(chan struct{}, 1)}
+		}})
+	}
 }
 
 // delayLevel is one partition of the delay topic.
@@ -69,8 +78,9 @@ type delayedMessage struct {
 	record kernel.Record // the first header is the envelope
 }
 
-// run moves messages until d.ctx ends.
-func (d *delayer) run() {
+// Run moves messages until ctx ends.
+func (d *delayer) Run(ctx context.Context) {
+	d.ctx = ctx
 	for i := range d.levels {
 		part, err := d.leader.Partition(d.topic.ID, int32(i))
 		if err != nil {
@@ -280,12 +290,8 @@ func (d *delayer) move(list []delayedMessage) bool {
 			}
 			return failed || a.err == nil
 		})
-		if len(appends) > 0 {
-			select {
-			case <-time.After(delayRetry):
-			case <-d.ctx.Done():
-				return false
-			}
+		if len(appends) > 0 && !kernel.Sleep(d.ctx, delayRetry) {
+			return false
 		}
 	}
 	return true

@@ -159,7 +159,7 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 		if !st.key.Atomic || i == 0 && !p.atomic && !hasInboxes || st.set == nil || st.names != nil {
 			continue
 		}
-		_, local := p.s.leaders.Load(st.location)
+		local := p.s.delayers.Leads(st.location)
 		if i == 0 && local || !st.isBounded(p.s.cfg.View) {
 			continue
 		}

@@ -48,14 +48,12 @@ type Config struct {
 
 // Service creates a node's publishers and runs its workers. It is safe for concurrent use.
 type Service struct {
-	cfg     Config
-	ctx     context.Context
-	cancel  context.CancelFunc
-	unwatch func()
-	running sync.WaitGroup
-	wake    chan struct{} // the set of workers may have to change
+	cfg      Config
+	ctx      context.Context
+	cancel   context.CancelFunc
+	unwatch  func()
+	delayers *leader.Supervisor[string] // by tenant
 
-	leaders      sync.Map // kernel.Location to its *leader.Leader on this node
 	traffic      sync.Map // exchangeKey to *exchangeCounters
 	delayTargets sync.Map // kernel.TopicID of a delay topic to []target, by level
 	inboxes      sync.Map // kernel.TopicID to *inbox
@@ -67,9 +65,6 @@ type Service struct {
 	deadLetterRetries atomic.Uint64
 	deadLettersDenied atomic.Uint64
 	denials           *users.DenialLog
-
-	mu      sync.Mutex
-	workers map[string]*worker // by tenant
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -80,13 +75,12 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[string]*worker), denials: users.NewDenialLog(cfg.Logger)}
+	s := &Service{cfg: cfg, denials: users.NewDenialLog(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.delayers = leader.NewSupervisor(cfg.Host, s.planDelayers)
 	s.unwatch = cfg.View.Watch(s.watch)
-	cfg.Host.OnLead(s.lead)
 	cfg.Host.SetForwarder(forwarder{s})
 	cfg.Host.OnDeadLetters(s.publishDeadLetters)
-	s.running.Go(s.runWorkers)
 	return s
 }
 
@@ -95,7 +89,7 @@ func New(cfg Config) *Service {
 func (s *Service) Close() {
 	s.unwatch()
 	s.cancel()
-	s.running.Wait()
+	s.delayers.Close()
 }
 
 // watch follows the catalog.
@@ -105,10 +99,10 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 		switch op := op.(type) {
 		case catalog.PutTopic:
 			if op.Topic.Kind == kernel.Delay {
-				kernel.Signal(s.wake)
+				s.delayers.Wake()
 			}
 		case catalog.DropShareGroup:
-			kernel.Signal(s.wake)
+			s.delayers.Wake()
 		case catalog.DropExchange:
 			s.traffic.Delete(exchangeKey{op.Tenant, op.Name})
 		case catalog.PutExchangeLog, catalog.DropExchangeLog:
@@ -122,7 +116,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 		s.inboxes.Clear()
 		s.logs.access.Clear()
 		s.pruneTraffic(after)
-		kernel.Signal(s.wake)
+		s.delayers.Wake()
 	}
 }
 

@@ -184,16 +184,6 @@ func (s *Service) at(id kernel.ProcessID) quotapb.QuotasClient {
 	return quotapb.NewQuotasClient(s.cfg.Router.At(kernel.Location{Process: id}))
 }
 
-// sleep waits for d, and reports false if the service closes first.
-func (s *Service) sleep(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-s.ctx.Done():
-		return false
-	}
-}
-
 // shareRates divides the rates again at each interval, for as long as the node has publishers with
 // a rate.
 func (s *Service) shareRates() {
@@ -203,7 +193,7 @@ func (s *Service) shareRates() {
 		case <-s.ctx.Done():
 			return
 		}
-		for active := true; active && s.sleep(interval); {
+		for active := true; active && kernel.Sleep(s.ctx, interval); {
 			var demands []*quotapb.Demand
 			demands, active = s.rates.share(time.Now())
 			s.announce(demands)

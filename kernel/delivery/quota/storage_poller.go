@@ -87,7 +87,7 @@ func (p *storagePoller) configure(state *catalog.State) {
 
 // run polls at each interval while a tenant has the quota, and sooner if a publish waits.
 func (p *storagePoller) run() {
-	for p.s.sleep(minPollPause) {
+	for kernel.Sleep(p.s.ctx, minPollPause) {
 		var due <-chan time.Time
 		if p.tenants.Load() != nil {
 			due = time.After(interval)

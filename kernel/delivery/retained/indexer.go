@@ -6,7 +6,6 @@ import (
 	"math"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
@@ -40,13 +39,12 @@ func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
 
 // run loads the indexes and then sweeps until the term ends.
 func (st *indexer) run() {
+	defer st.release()
 	for err := st.load(); err != nil; err = st.load() {
 		if st.ctx.Err() == nil {
 			st.s.cfg.Logger.Error().Err(err).Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
 		}
-		select {
-		case <-time.After(sweepRetry):
-		case <-st.ctx.Done():
+		if !kernel.Sleep(st.ctx, sweepRetry) {
 			return
 		}
 	}

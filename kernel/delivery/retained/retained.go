@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"context"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -53,10 +52,7 @@ type Service struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	unwatch func()
-	running sync.WaitGroup
-
-	mu     sync.RWMutex
-	stores map[uint32]*indexer // of the data groups that this node leads
+	stores  *leader.Terms[*indexer]
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -68,8 +64,9 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), stores: make(map[uint32]*indexer)}
+	s := &Service{cfg: cfg, budget: NewBudget(l.Memory)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*indexer]{Open: s.open, Run: (*indexer).run})
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnKV(func(group uint32, index uint64, written []kernel.KV) {
 		if st := s.store(group); st != nil {
@@ -82,49 +79,26 @@ func New(cfg Config) *Service {
 		}
 		return nil
 	})
-	cfg.Host.OnLead(s.lead)
 	return s
 }
 
 // Close stops the background work.
 func (s *Service) Close() {
 	s.unwatch()
-	s.mu.Lock()
 	s.cancel()
-	s.mu.Unlock()
-	s.running.Wait()
+	s.stores.Close()
 }
 
-// lead serves a data group for one term.
-func (s *Service) lead(l *leader.Leader) {
-	group := l.Location().Group
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if group == 0 || s.ctx.Err() != nil {
-		return
-	}
-	ctx, cancel := context.WithCancel(l.Context())
+func (s *Service) open(ctx context.Context, l *leader.Leader) *indexer {
 	st := newIndexer(ctx, s, l)
-	s.stores[group] = st
 	s.cfg.Router.Register(ctx, l.Location(), &retainedpb.Retained_ServiceDesc, st)
-	s.running.Go(func() {
-		defer context.AfterFunc(s.ctx, cancel)()
-		defer cancel()
-		st.run()
-		s.mu.Lock()
-		if s.stores[group] == st {
-			delete(s.stores, group)
-		}
-		s.mu.Unlock()
-		st.release()
-	})
+	return st
 }
 
 // store returns the store of a data group, or nil if this node does not lead it.
 func (s *Service) store(group uint32) *indexer {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.stores[group]
+	st, _ := s.stores.At(kernel.Location{Group: group})
+	return st
 }
 
 // watch starts a sweep when a tenant may have been deleted.
@@ -137,19 +111,15 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if !dropped {
 		return
 	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, st := range s.stores {
+	for st := range s.stores.All() {
 		st.sweepAt(1)
 	}
 }
 
 // Len returns the number of retained messages in the data groups that this node leads.
 func (s *Service) Len() (n int) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
 	for _, t := range s.cfg.View.Tenants() {
-		if st := s.stores[t.Home().Group]; st != nil {
+		if st := s.store(t.Home().Group); st != nil {
 			n += st.index(Scope(t)).Len()
 		}
 	}

@@ -1,15 +1,12 @@
 package retained
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
-	"github.com/trivium-mq/trivium/storage/kv"
 )
 
 const (
@@ -34,10 +31,7 @@ func (st *indexer) schedule(ms int64) {
 		return
 	}
 	st.due = ms
-	select {
-	case st.wake <- struct{}{}:
-	default:
-	}
+	kernel.Signal(st.wake)
 }
 
 // runSweeps sweeps when due, until the term ends.
@@ -116,24 +110,8 @@ func (st *indexer) dropScope(scope string) error {
 		st.sweepAt(1)
 		return nil
 	}
-	for {
-		var gone []kernel.KV
-		err := st.leader.Store().Iterate(TenantPrefix(scope), func(key, _ []byte) error {
-			gone = append(gone, kernel.KV{Key: bytes.Clone(key)})
-			if len(gone) == sweepBatch {
-				return kv.ErrStop
-			}
-			return nil
-		})
-		if len(gone) > 0 {
-			err = errors.Join(err, st.put(gone))
-		}
-		if err != nil {
-			return err
-		}
-		if len(gone) < sweepBatch {
-			break
-		}
+	if err := st.leader.DeleteKeys(st.ctx, TenantPrefix(scope), nil); err != nil {
+		return err
 	}
 	st.mu.Lock()
 	defer st.mu.Unlock()

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // Source is where a shovel reads. Only Lag may be called concurrently with the other methods. After
@@ -112,9 +114,9 @@ type runner struct {
 	// passRefused hands refused messages to Source.Settle. Without it they block the runner.
 	passRefused bool
 
-	target  Target // nil while it is closed
-	backoff time.Duration
-	logged  bool // the current failure
+	target Target          // nil while it is closed
+	retry  *kernel.Backoff // nil while the last attempt succeeded
+	logged bool            // the current failure
 	// window is how many messages an attempt sends. It is 1 after a failure, so that retries do
 	// not repeat the messages behind the one that fails.
 	window int
@@ -292,23 +294,23 @@ func (r *runner) pause(ctx context.Context, failure error) {
 	r.mu.Lock()
 	r.blocked, r.lastError = failure, failure
 	r.mu.Unlock()
-	r.backoff = min(max(2*r.backoff, minBackoff), r.maxBackoff)
-	if r.backoff == r.maxBackoff && !r.logged {
+	if r.retry == nil {
+		r.retry = &kernel.Backoff{Min: minBackoff, Max: r.maxBackoff}
+	}
+	pause := r.retry.Next()
+	if pause == r.maxBackoff && !r.logged {
 		r.logged = true
 		r.log.Warn().Err(failure).Msg("failed to move messages; they wait at the source, and the attempt is repeated")
 	}
-	select {
-	case <-time.After(r.backoff):
-	case <-ctx.Done():
-	}
+	kernel.Sleep(ctx, pause)
 }
 
 // resume ends a series of failures.
 func (r *runner) resume() {
-	if r.backoff == 0 {
+	if r.retry == nil {
 		return
 	}
-	r.backoff, r.logged = 0, false
+	r.retry, r.logged = nil, false
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.blocked = nil

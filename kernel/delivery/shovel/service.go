@@ -61,41 +61,26 @@ type Config struct {
 // leads. It is safe for concurrent use.
 type Service struct {
 	cfg     Config
-	ctx     context.Context
-	cancel  context.CancelFunc
 	unwatch func()
-	running sync.WaitGroup
-	wake    chan struct{} // the set of workers may have to change
-	sweep   atomic.Bool   // stored progress may belong to no shovel
+	workers *leader.Supervisor[workerKey] // each a *routeTask or a *shovelTask
+	sweeper *leader.Sweeper
 
-	leaders sync.Map // kernel.Location to its *leader.Leader on this node
 	decoded sync.Map // catalog key to decoded
 	moves   queueLocks
 
 	moved, refused, looped atomic.Uint64
-
-	mu      sync.Mutex
-	workers map[workerKey]*worker
 }
 
 // workerKey names a topic route by tenant and name, or a shovel by its ID.
 type workerKey struct{ tenant, route, shovel string }
 
-// worker runs a topic route or a shovel at one leader.
-type worker struct {
-	leader *leader.Leader
-	route  *routeTask // either this
-	shovel *shovelTask
-	cancel context.CancelFunc
-}
-
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: map[workerKey]*worker{}}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s := &Service{cfg: cfg}
+	leader.NewTerms(cfg.Host, leader.TermConfig[*server]{InMemory: true, Open: s.serve})
+	s.workers = leader.NewSupervisor(cfg.Host, s.plan)
+	s.sweeper = leader.NewSweeper(cfg.Host, "the progress records of deleted shovels", sweepPause, s.sweepProgress)
 	s.unwatch = cfg.View.Watch(s.watch)
-	cfg.Host.OnLead(s.lead)
-	s.running.Go(s.runWorkers)
 	return s
 }
 
@@ -103,15 +88,15 @@ func New(cfg Config) *Service {
 // their batches and a restart does not repeat them.
 func (s *Service) Close() {
 	s.unwatch()
-	s.cancel()
-	s.running.Wait()
+	s.workers.Close()
+	s.sweeper.Close()
 }
 
 // watch follows the catalog.
 func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if changes == nil {
 		s.decoded.Clear()
-		kernel.Signal(s.wake)
+		s.workers.Wake()
 	}
 	for _, op := range changes {
 		switch op := op.(type) {
@@ -120,172 +105,80 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 				continue
 			}
 			s.decoded.Delete(op.Key)
-			s.sweep.Store(true)
+			s.sweeper.Wake()
 		case catalog.PutShareGroup, catalog.DropShareGroup:
 		default:
 			continue
 		}
-		kernel.Signal(s.wake)
+		s.workers.Wake()
 	}
 }
 
-// lead notes a new leader, which Host.Leader does not return yet.
-func (s *Service) lead(l *leader.Leader) {
-	s.cfg.Router.Register(l.Context(), l.Location(), &shovelpb.Shovels_ServiceDesc, &server{s, l})
-	s.leaders.Store(l.Location(), l)
-	context.AfterFunc(l.Context(), func() {
-		s.leaders.CompareAndDelete(l.Location(), l)
-		kernel.Signal(s.wake)
-	})
-	s.sweep.Store(true)
-	kernel.Signal(s.wake)
+// serve answers the calls to a data group for one term.
+func (s *Service) serve(ctx context.Context, l *leader.Leader) *server {
+	v := &server{s, l}
+	s.cfg.Router.Register(ctx, l.Location(), &shovelpb.Shovels_ServiceDesc, v)
+	return v
 }
 
-func (s *Service) leaderAt(loc kernel.Location) (*leader.Leader, bool) {
-	v, _ := s.leaders.Load(loc)
-	l, ok := v.(*leader.Leader)
-	return l, ok && l.Context().Err() == nil
-}
-
-const (
-	// updateRest is the pause after an update as a multiple of its duration, so that declaring
-	// many queues beside many shovels takes at most a tenth of a CPU.
-	updateRest = 9
-	// sweepInterval is how often the progress of deleted shovels is removed.
-	sweepInterval = time.Minute
-)
-
-// runWorkers keeps the workers in line with the view and the leaderships of this node.
-func (s *Service) runWorkers() {
-	sweep := time.NewTicker(sweepInterval)
-	defer sweep.Stop()
-	var rested <-chan time.Time
-	for wake := s.wake; ; {
-		select {
-		case <-wake:
-			begin := time.Now()
-			s.updateWorkers()
-			wake, rested = nil, time.After(min(updateRest*time.Since(begin), time.Second))
-		case <-rested:
-			wake = s.wake
-		case <-sweep.C:
-			if s.sweep.Swap(false) {
-				s.running.Go(s.sweepProgress)
-			}
-		case <-s.ctx.Done():
-			return
-		}
-	}
-}
-
-func (s *Service) updateWorkers() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	wanted := make(map[workerKey]bool, len(s.workers))
+// plan asks for a worker for each topic route and for each shovel that has not ended.
+func (s *Service) plan(add func(leader.Job[workerKey])) {
 	for _, t := range s.cfg.View.Tenants() {
 		t.Routes().Each(func(g *catalog.ShareGroup) {
 			topic, ok := t.Table().TopicByID(g.Topic)
 			if !ok {
 				return
 			}
-			l, ok := s.leaderAt(topic.Location)
-			if !ok {
-				return
-			}
-			key := workerKey{tenant: t.Name(), route: g.Route.Name}
-			w := s.workers[key]
-			if w == nil {
-				task := newRouteTask(s, t, l, g)
-				w = s.start(key, &worker{leader: l, route: task}, func(ctx context.Context) { task.run(ctx) })
-			}
-			wanted[key] = w.leader == l && w.route.group.Created == g.Created
+			add(leader.Job[workerKey]{
+				Key: workerKey{tenant: t.Name(), route: g.Route.Name}, At: topic.Location, Version: g.Created,
+				New: func(l *leader.Leader) leader.Worker { return newRouteTask(s, t, l, g) },
+			})
 		})
 	}
 	state := s.cfg.View.State()
 	for _, spec := range s.specs(state, topology.ShovelPrefix) {
-		l, ok := s.leaderAt(locate(state, spec))
-		if !ok || spec.Stopped || spec.Result != nil || s.cfg.Protocols == nil {
+		if spec.Stopped || spec.Result != nil || s.cfg.Protocols == nil {
 			continue
 		}
-		key := workerKey{shovel: spec.ID}
-		w := s.workers[key]
-		if w == nil {
-			task := newShovelTask(s, spec, l)
-			w = s.start(key, &worker{leader: l, shovel: task}, task.runToEnd)
-		}
-		wanted[key] = w.leader == l && w.shovel.spec == spec
-	}
-	for key, w := range s.workers {
-		if !wanted[key] {
-			w.cancel() // its successor starts when it has ended
-		}
+		add(leader.Job[workerKey]{
+			Key: workerKey{shovel: spec.ID}, At: locate(state, spec), Version: spec,
+			New: func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },
+		})
 	}
 }
 
-// start runs a worker until it returns, which it must when its context ends. s.mu is held.
-func (s *Service) start(key workerKey, w *worker, run func(context.Context)) *worker {
-	var ctx context.Context
-	ctx, w.cancel = context.WithCancel(w.leader.Context())
-	s.workers[key] = w
-	s.running.Go(func() {
-		defer context.AfterFunc(s.ctx, w.cancel)()
-		run(ctx)
-		<-ctx.Done() // a finished shovel must not run again before the view shows its result
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.workers, key)
-		kernel.Signal(s.wake)
-	})
-	return w
-}
+// sweepPause is the delay of sweepProgress after a change of the shovels.
+const sweepPause = time.Minute
 
 // sweepProgress deletes the progress of the shovels that no longer exist or have finished.
-func (s *Service) sweepProgress() {
-	s.leaders.Range(func(_, v any) bool {
-		if l := v.(*leader.Leader); hasKV(l) && s.sweepLeader(l) != nil {
-			s.sweep.Store(true)
-		}
-		return s.ctx.Err() == nil
-	})
-}
-
-func (s *Service) sweepLeader(l *leader.Leader) error {
+func (s *Service) sweepProgress(ctx context.Context, l *leader.Leader) error {
 	unused := map[string]bool{}
 	err := l.Store().Iterate([]byte(progressPrefix), func(key, _ []byte) error {
 		unused[string(key)] = true
 		return nil
 	})
+	keepUsed := func() {
+		for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
+			if spec.Result == nil {
+				delete(unused, progressPrefix+spec.ID)
+			}
+		}
+	}
+	keepUsed()
 	if err != nil || len(unused) == 0 {
 		return err
 	}
-	if err := l.SyncCatalog(s.ctx); err != nil { // the view must have the shovel of each key
+	if err := l.SyncCatalog(ctx); err != nil { // the view must have the shovel of each key
 		return err
 	}
-	for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
-		if spec.Result == nil {
-			delete(unused, progressPrefix+spec.ID)
-		}
-	}
-	var deletions []kernel.KV
-	for key := range unused {
-		deletions = append(deletions, kernel.KV{Key: []byte(key)})
-	}
-	if deletions == nil {
-		return nil
-	}
-	return l.Put(s.ctx, deletions)
+	keepUsed()
+	return l.DeleteKeys(ctx, []byte(progressPrefix), func(key, _ []byte) bool { return unused[string(key)] })
 }
 
 // RouteStatus returns the progress of a topic route. It is zero unless this node runs the route.
 func (s *Service) RouteStatus(tenant, name string) RouteStatus {
-	if w := s.worker(workerKey{tenant: tenant, route: name}); w != nil {
-		return w.route.status()
+	if task, ok := s.workers.Worker(workerKey{tenant: tenant, route: name}).(*routeTask); ok {
+		return task.status()
 	}
 	return RouteStatus{}
-}
-
-func (s *Service) worker(key workerKey) *worker {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.workers[key]
 }

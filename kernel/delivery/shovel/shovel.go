@@ -47,6 +47,12 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	return t
 }
 
+// Run implements leader.Worker.
+func (t *shovelTask) Run(ctx context.Context) {
+	t.runToEnd(ctx)
+	<-ctx.Done() // a finished shovel must not run again before the view shows its result
+}
+
 // runToEnd runs the shovel until ctx ends or its result is in the catalog.
 func (t *shovelTask) runToEnd(ctx context.Context) {
 	finished := t.run(ctx)

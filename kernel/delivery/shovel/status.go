@@ -144,8 +144,8 @@ func (v *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*
 	calls.SetLimit(lagConcurrency)
 	for i, id := range req.Ids {
 		calls.Go(func() error {
-			if w := v.s.worker(workerKey{shovel: id}); w != nil {
-				resp.Shovels[i] = w.shovel.status(ctx)
+			if task, ok := v.s.workers.Worker(workerKey{shovel: id}).(*shovelTask); ok {
+				resp.Shovels[i] = task.status(ctx)
 				return nil
 			}
 			progress, err := loadProgress(v.l, id)
@@ -193,18 +193,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(descMessages, prometheus.CounterValue, float64(n), outcome)
 	}
 	states := map[State]int{Running: 0, Blocked: 0}
-	s.mu.Lock()
-	for _, w := range s.workers {
-		if w.shovel == nil {
+	for _, w := range s.workers.Workers() {
+		task, ok := w.(*shovelTask)
+		if !ok {
 			continue
 		}
-		if _, blocked, _ := w.shovel.state(); blocked != nil {
+		if _, blocked, _ := task.state(); blocked != nil {
 			states[Blocked]++
 		} else {
 			states[Running]++
 		}
 	}
-	s.mu.Unlock()
 	for state, n := range states {
 		ch <- prometheus.MustNewConstMetric(descShovels, prometheus.GaugeValue, float64(n), string(state))
 	}

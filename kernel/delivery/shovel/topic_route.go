@@ -260,3 +260,6 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 	add(headerRouted, []byte(r.Name))
 	return string(t.address), opt, nil
 }
+
+// Run implements leader.Worker.
+func (r *routeTask) Run(ctx context.Context) { r.run(ctx) }

@@ -85,16 +85,14 @@ func (s *Service) startLink(self string, owner, process kernel.ProcessID) *link 
 
 // run keeps a stream open until ctx ends.
 func (l *link) run(ctx context.Context, self string) {
-	for pause := redialMin; ctx.Err() == nil; pause = min(2*pause, redialMax) {
+	redial := kernel.Backoff{Min: redialMin, Max: redialMax}
+	for ctx.Err() == nil {
 		err := l.serve(ctx, self)
 		if wasUp := l.reset(); wasUp {
-			pause = redialMin
+			redial.Reset()
 			l.s.cfg.Logger.Debug().Err(err).Uint32("process", uint32(l.process)).Msg("lost the link to a node's non-durable subscribers; reconnecting")
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		redial.Wait(ctx)
 	}
 	for id := range l.filters {
 		l.dropFilter(id)

@@ -40,10 +40,9 @@ func (b *job) fetch(ctx context.Context, group uint32) (stream io.ReadCloser, er
 func retry(ctx context.Context, attempt func() (again bool)) {
 	ctx, cancel := context.WithTimeout(ctx, leaderWait)
 	defer cancel()
-	for pause := retryMin; attempt() && ctx.Err() == nil; pause = min(2*pause, retryMax) {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+	backoff := kernel.Backoff{Min: retryMin, Max: retryMax}
+	for attempt() {
+		if !backoff.Wait(ctx) {
 			return
 		}
 	}

@@ -44,8 +44,8 @@ func (s *Service) Coordinate(tenant string) (Epoch, context.Context, error) {
 		if err != nil {
 			return Epoch{}, nil, err
 		}
-		st := s.stores[home]
-		if st == nil || st.leader.Context().Err() != nil {
+		st, ok := s.stores.At(home)
+		if !ok {
 			return Epoch{}, nil, rpc.ErrNotLeader
 		}
 		s.lastEpoch++
@@ -102,7 +102,7 @@ func (s *Service) DeleteOffsets(by Epoch, group string) error {
 	if err != nil {
 		return err
 	}
-	return e.store.deleteKeys(groupPrefix(offsetPrefix, e.tenant, group), func(_, _ []byte) bool { return true })
+	return e.store.leader.DeleteKeys(e.ctx, groupPrefix(offsetPrefix, e.tenant, group), nil)
 }
 
 // HasOffsets reports whether a group has committed offsets. It returns true if that is unknown.

@@ -35,40 +35,39 @@ type Config struct {
 type Service struct {
 	cfg       Config
 	stopWatch func()
+	stores    *leader.Terms[*state]
+	sweeper   *leader.Sweeper
 	size      atomic.Pointer[func(tenant, group string) int]
 	handler   atomic.Pointer[Handler]
 
 	mu        sync.Mutex
-	stores    map[kernel.Location]*state // of the data groups that this node leads
-	epochs    map[string]*epoch          // by tenant
+	epochs    map[string]*epoch // by tenant
 	lastEpoch uint64
 }
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, stores: make(map[kernel.Location]*state), epochs: make(map[string]*epoch)}
+	s := &Service{cfg: cfg, epochs: make(map[string]*epoch)}
+	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*state]{Open: s.open})
+	s.sweeper = leader.NewSweeper(cfg.Host, "the consumer group offsets of deleted topics", sweepPause, s.sweep)
 	s.stopWatch = cfg.View.Watch(s.watch)
-	cfg.Host.OnLead(s.lead)
 	return s
 }
 
-// Close stops following the catalog. The background work ends with the host's terms.
-func (s *Service) Close() { s.stopWatch() }
+// Close stops the background work.
+func (s *Service) Close() {
+	s.stopWatch()
+	s.sweeper.Close()
+}
 
 // SetGroupSize sets the function that returns the number of members of a group that this node
 // coordinates. It must not block.
 func (s *Service) SetGroupSize(fn func(tenant, group string) int) { s.size.Store(&fn) }
 
-func (s *Service) lead(l *leader.Leader) {
-	if l.Location().Process != 0 {
-		return
-	}
-	st := &state{service: s, leader: l, sweepDue: make(chan struct{}, 1)}
-	s.mu.Lock()
-	s.stores[l.Location()] = st
-	s.mu.Unlock()
-	s.cfg.Router.Register(l.Context(), l.Location(), &pb.ConsumerGroups_ServiceDesc, st)
-	go st.runSweeps()
+func (s *Service) open(ctx context.Context, l *leader.Leader) *state {
+	st := &state{service: s, leader: l}
+	s.cfg.Router.Register(ctx, l.Location(), &pb.ConsumerGroups_ServiceDesc, st)
+	return st
 }
 
 // watch ends the epochs of deleted tenants, and schedules the deletion of the keys of deleted
@@ -95,12 +94,7 @@ func (s *Service) watch(before, after *catalog.State, changes []catalog.Op) {
 			delete(s.epochs, name)
 		}
 	}
-	for _, st := range s.stores {
-		select {
-		case st.sweepDue <- struct{}{}:
-		default:
-		}
-	}
+	s.sweeper.Wake()
 }
 
 // home returns a tenant's current incarnation and its home group.

@@ -72,9 +72,8 @@ func offsetKey(t *pb.Tenant, group string, o *pb.Offset) []byte {
 
 // state is the state of one data group during one term in which this node leads it.
 type state struct {
-	service  *Service
-	leader   *leader.Leader
-	sweepDue chan struct{} // capacity 1
+	service *Service
+	leader  *leader.Leader
 }
 
 // put writes entries in the leader's term. It waits for at most commitTimeout.

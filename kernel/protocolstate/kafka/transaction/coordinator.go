@@ -100,22 +100,12 @@ func (c *coordinator) put(entries []kernel.KV) error {
 	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable {
 		return err
 	}
-	for pause(ctx, retryPause) {
+	for kernel.Sleep(ctx, retryPause) {
 		if c.leader.Put(ctx, entries) == nil {
 			return nil
 		}
 	}
 	return kernel.Errorf(kernel.CodeUnknown, "", "", "the transaction coordinator has changed")
-}
-
-// pause waits for d, and reports whether ctx lasted that long.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // save stores the next record of an entry together with other writes, and starts the markers of a

@@ -27,14 +27,14 @@ const (
 func (c *coordinator) run() {
 	ctx := c.leader.Context()
 	for err := c.load(); err != nil; err = c.load() {
-		if !pause(ctx, tickInterval) {
+		if !kernel.Sleep(ctx, tickInterval) {
 			return
 		}
 		c.s.abortLog.Error().Err(err).Uint32("data_group", c.leader.Location().Group).
 			Msg("failed to read the transactional IDs; transactional producers wait")
 	}
 	var expired time.Time
-	for pause(ctx, tickInterval) {
+	for kernel.Sleep(ctx, tickInterval) {
 		c.tick(ctx)
 		if time.Since(expired) >= min(expiryInterval, c.s.cfg.Limits.Expiry) {
 			c.expire(ctx)

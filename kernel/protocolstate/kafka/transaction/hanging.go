@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
@@ -20,7 +21,7 @@ const hangingInterval = 10 * time.Second
 // know, until the term ends. They arise when a restore or recovery loses the latest writes of the
 // coordinator or of the partition.
 func (s *Service) watchPartitions(l *leader.Leader) {
-	for delay := tickInterval; pause(l.Context(), delay); delay = hangingInterval {
+	for delay := tickInterval; kernel.Sleep(l.Context(), delay); delay = hangingInterval {
 		s.endHanging(l, l.Store().OpenTransactions, s.abortHanging)
 		s.endHanging(l, l.Store().UnforwardedTransactions, s.forwardHanging)
 	}

@@ -17,7 +17,7 @@ func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
 	ctx := c.leader.Context()
 	state := c.s.cfg.View.State()
 	for slices.ContainsFunc(r.Partitions, func(p *pb.Partition) bool { return p.Revision > state.Revision() }) {
-		if !pause(ctx, 5*time.Millisecond) { // an unknown topic may be a new one
+		if !kernel.Sleep(ctx, 5*time.Millisecond) { // an unknown topic may be a new one
 			return false
 		}
 		state = c.s.cfg.View.State()
@@ -49,9 +49,10 @@ func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
 // deliverMarkers repeats a call until it succeeds or the term ends.
 func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagrouppb.WriteMarkersRequest) {
 	ctx := c.leader.Context()
-	for delay := retryPause; ; delay = min(2*delay, markerWait) {
+	retry := kernel.Backoff{Min: retryPause, Max: markerWait}
+	for {
 		_, err := c.s.cfg.Groups.Ops(loc).WriteMarkers(ctx, req)
-		if err == nil || !pause(ctx, delay) {
+		if err == nil || !retry.Wait(ctx) {
 			return
 		}
 		c.s.abortLog.Warn().Err(err).Str("tenant", k.tenant.name).Str("transactional_id", k.id).Uint32("data_group", loc.Group).

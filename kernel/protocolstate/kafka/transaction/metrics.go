@@ -40,8 +40,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(descEnded, prometheus.CounterValue, float64(s.ended[o].Load()), label)
 	}
 	var open, ids int
-	s.mu.Lock()
-	for _, c := range s.coordinators {
+	for c := range s.coordinators.All() {
 		c.ids.eachActive(func(e *entry) {
 			if unfinished(e.record) {
 				open++
@@ -49,7 +48,6 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		})
 		ids += c.ids.len()
 	}
-	s.mu.Unlock()
 	ch <- prometheus.MustNewConstMetric(descOpen, prometheus.GaugeValue, float64(open))
 	ch <- prometheus.MustNewConstMetric(descIDs, prometheus.GaugeValue, float64(ids))
 }

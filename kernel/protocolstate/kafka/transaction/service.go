@@ -12,7 +12,6 @@ package transaction
 import (
 	"cmp"
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -66,44 +65,31 @@ type Config struct {
 // (the producer ID is not the transactional ID's), CodeFenced, and CodeLocked (the previous
 // transaction is still ending; try again).
 type Service struct {
-	cfg      Config
-	abortLog zerolog.Logger // rate-limited
-	ended    [len(outcomes)]atomic.Int64
-
-	mu           sync.Mutex
-	coordinators map[kernel.Location]*coordinator
+	cfg          Config
+	abortLog     zerolog.Logger // rate-limited
+	ended        [len(outcomes)]atomic.Int64
+	coordinators *leader.Terms[*coordinator]
 }
 
-// New returns a Service. It must be called before the host leads a group. The background work ends
-// with the host's terms.
+// New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
 	cfg.Limits.Timeout = cmp.Or(cfg.Limits.Timeout, 15*time.Minute)
 	cfg.Limits.Expiry = cmp.Or(cfg.Limits.Expiry, 7*24*time.Hour)
 	cfg.Limits.IDs = cmp.Or(cfg.Limits.IDs, 100_000)
-	s := &Service{cfg: cfg, coordinators: make(map[kernel.Location]*coordinator)}
+	s := &Service{cfg: cfg}
 	s.abortLog = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 20, Period: time.Minute})
-	cfg.Host.OnLead(s.lead)
+	s.coordinators = leader.NewTerms(cfg.Host, leader.TermConfig[*coordinator]{Open: s.open, Run: (*coordinator).run})
 	return s
 }
 
-func (s *Service) lead(l *leader.Leader) {
-	if l.Location().Process != 0 {
-		return
-	}
+// Close waits for the background work. The host must be closed first.
+func (s *Service) Close() { s.coordinators.Close() }
+
+func (s *Service) open(ctx context.Context, l *leader.Leader) *coordinator {
 	c := &coordinator{s: s, leader: l, ids: newTable(), commits: newCommitLock(), loaded: make(chan struct{})}
-	s.mu.Lock()
-	s.coordinators[l.Location()] = c
-	s.mu.Unlock()
-	context.AfterFunc(l.Context(), func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.coordinators[l.Location()] == c {
-			delete(s.coordinators, l.Location())
-		}
-	})
-	s.cfg.Router.Register(l.Context(), l.Location(), &pb.Transactions_ServiceDesc, c)
-	go c.run()
-	go s.watchPartitions(l)
+	s.cfg.Router.Register(ctx, l.Location(), &pb.Transactions_ServiceDesc, c)
+	s.coordinators.Go(func() { s.watchPartitions(l) })
+	return c
 }
 
 // Limits returns the limits in force.
@@ -216,10 +202,8 @@ func (s *Service) AddOffsets(ctx context.Context, by Caller, group string, offse
 	if err != nil {
 		return err
 	}
-	s.mu.Lock()
-	c := s.coordinators[home]
-	s.mu.Unlock()
-	if c == nil {
+	c, ok := s.coordinators.At(home)
+	if !ok {
 		return rpc.ErrNotLeader
 	}
 	g := &pb.Group{Name: []byte(group)}

@@ -29,7 +29,7 @@ type compactor struct {
 // run also rebuilds the superset, which is slow too.
 func (c *compactor) run() {
 	coverage := c.x.coverageOf(c.tenant)
-	for pause := compactInterval; sleep(c.ctx, pause); {
+	for pause := compactInterval; kernel.Sleep(c.ctx, pause); {
 		scanned, err := c.compact()
 		if err == nil {
 			err = coverage.maintain(c.box)

@@ -14,7 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
-	"github.com/trivium-mq/trivium/storage/kv"
 )
 
 const (
@@ -66,7 +65,7 @@ func (x *Inboxes) start() {
 		if err == nil {
 			break
 		}
-		if !sleep(ctx, retryPause) {
+		if !kernel.Sleep(ctx, retryPause) {
 			return
 		}
 	}
@@ -93,23 +92,8 @@ func (x *Inboxes) storedTopics() (topics []kernel.TopicID, _ error) {
 // deleteState deletes the keys of a deleted topic.
 func (x *Inboxes) deleteState(id kernel.TopicID) {
 	ctx := x.leader.Context()
-	for next := []byte(keysOf(id)); ; {
-		var writes []kernel.KV
-		size := 0
-		err := x.leader.Store().IterateFrom(keysOf(id), next, func(key, _ []byte) error {
-			writes = append(writes, kernel.KV{Key: slices.Clone(key)})
-			size += len(key)
-			if len(writes) == commitKeys || size >= commitBytes {
-				return kv.ErrStop
-			}
-			return nil
-		})
-		if err == nil && len(writes) == 0 {
-			return
-		}
-		if err == nil && x.leader.Put(ctx, writes) == nil {
-			next = writes[len(writes)-1].Key
-		} else if !sleep(ctx, retryPause) {
+	for x.leader.DeleteKeys(ctx, keysOf(id), nil) != nil {
+		if !kernel.Sleep(ctx, retryPause) {
 			return
 		}
 	}
@@ -133,7 +117,7 @@ func (x *Inboxes) box(id kernel.TopicID) *box {
 	if b == nil {
 		b = newBox(x, topic)
 		x.boxes[id] = b
-		if !x.service.spawn(func() { x.serve(b) }) {
+		if !x.service.leading.Go(func() { x.serve(b) }) {
 			b.fail(rpc.ErrNotLeader)
 		}
 	}
@@ -144,11 +128,11 @@ func (x *Inboxes) box(id kernel.TopicID) *box {
 func (x *Inboxes) serve(b *box) {
 	l := x.leader
 	err := b.run()
-	if !errors.Is(err, errDropped) && sleep(l.Context(), retryPause) {
+	if !errors.Is(err, errDropped) && kernel.Sleep(l.Context(), retryPause) {
 		x.service.warnings.Warn().Err(err).Str("vhost", b.tenant).Msg("failed to read or write the state of MQTT sessions; loading it again")
 	}
 	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that b has proposed
-		if !sleep(l.Context(), retryPause) {
+		if !kernel.Sleep(l.Context(), retryPause) {
 			return
 		}
 	}
@@ -257,16 +241,4 @@ func (x *Inboxes) Totals() map[string]Totals {
 		}
 	}
 	return totals
-}
-
-// sleep reports false if ctx ends before d has passed.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -47,7 +47,7 @@ func (ix *indexer) run(offset int64) {
 		ix.awaitSweeper()
 		switch {
 		case err != nil:
-			sleep(ix.ctx, retryPause)
+			kernel.Sleep(ix.ctx, retryPause)
 		case idle:
 			unwatch := ix.partition.Watch(cursor.Offset(), appended)
 			_ = ix.await(ix.ctx, appended) // the loop checks ctx
@@ -137,7 +137,7 @@ func (ix *indexer) notify(f *filter, offset int64) {
 func (ix *indexer) awaitSweeper() {
 	for ix.unstored() >= maxUnstored/2 {
 		kernel.Signal(ix.sweepNow)
-		if ix.unstored() < maxUnstored || !sleep(ix.ctx, 10*time.Millisecond) {
+		if ix.unstored() < maxUnstored || !kernel.Sleep(ix.ctx, 10*time.Millisecond) {
 			return
 		}
 	}

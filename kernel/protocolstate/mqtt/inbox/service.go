@@ -2,9 +2,6 @@ package inbox
 
 import (
 	"context"
-	"maps"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,58 +27,29 @@ type Service struct {
 
 	stored, skipped, delivered atomic.Uint64
 
-	mu      sync.Mutex
-	leading map[*Inboxes]struct{}
-	closed  bool
-	workers sync.WaitGroup
+	leading *leader.Terms[*Inboxes]
 }
 
-// New returns a service and adds its hooks to cfg.Host. Hooks that are added later may call At.
+// New returns a service for the leaders of cfg.Host. Services that are created later may call At
+// when a term begins.
 func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = kernel.Now
 	}
-	s := &Service{cfg: cfg, leading: make(map[*Inboxes]struct{})}
+	s := &Service{cfg: cfg}
 	s.warnings = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 5, Period: time.Minute})
-	cfg.Host.OnLead(s.lead)
+	s.leading = leader.NewTerms(cfg.Host, leader.TermConfig[*Inboxes]{Open: s.open, Run: (*Inboxes).start})
 	return s
 }
 
-func (s *Service) lead(l *leader.Leader) {
-	if l.Location().Process != 0 {
-		return
-	}
+func (s *Service) open(_ context.Context, l *leader.Leader) *Inboxes {
 	x := newInboxes(s, l)
 	l.SetInboxes(x)
-	s.mu.Lock()
-	s.leading[x] = struct{}{}
-	s.mu.Unlock()
-	context.AfterFunc(l.Context(), func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.leading, x)
-	})
-	s.spawn(x.start)
-}
-
-// spawn runs fn in a goroutine for which Close waits, and reports false after Close.
-func (s *Service) spawn(fn func()) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return false
-	}
-	s.workers.Go(fn)
-	return true
+	return x
 }
 
 // Close waits for the service's goroutines. The host must be closed first.
-func (s *Service) Close() {
-	s.mu.Lock()
-	s.closed = true
-	s.mu.Unlock()
-	s.workers.Wait()
-}
+func (s *Service) Close() { s.leading.Close() }
 
 // At returns the inboxes of a leader's term, or nil for an in-memory group.
 func (s *Service) At(l *leader.Leader) *Inboxes {
@@ -94,11 +62,8 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCo
 
 // Collect implements prometheus.Collector.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
-	s.mu.Lock()
-	leading := slices.Collect(maps.Keys(s.leading))
-	s.mu.Unlock()
 	var backlog int64
-	for _, x := range leading {
+	for x := range s.leading.All() {
 		for _, b := range x.allBoxes() {
 			backlog += b.storedBytes.Load()
 		}

@@ -33,11 +33,11 @@ func (s *Service) managerAt(l kernel.Location) sessionpb.ManagerClient {
 // callLocal calls a method of the group's manager if that is on this node. The router must repeat
 // the call unless done is set.
 func callLocal[Req, Res any](ctx context.Context, c *managerClient, method func(*manager, context.Context, Req) (Res, error), req Req) (res Res, done bool, err error) {
-	m, ok := c.s.managers.Load(c.group)
+	m, ok := c.s.managerOf(c.group)
 	if !ok {
 		return res, false, nil
 	}
-	res, err = method(m.(*manager), ctx, req)
+	res, err = method(m, ctx, req)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return res, true, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", err)

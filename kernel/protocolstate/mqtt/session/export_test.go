@@ -9,23 +9,20 @@ func (h *Session) Stall() {
 
 // Entries returns the number of sessions that the node's managers keep in memory.
 func (s *Service) Entries() (n int) {
-	s.managers.Range(func(_, v any) bool {
-		m := v.(*manager)
+	for m := range s.managers.All() {
 		m.mu.Lock()
-		defer m.mu.Unlock()
 		n += len(m.entries)
-		return true
-	})
+		m.mu.Unlock()
+	}
 	return n
 }
 
 // Counted returns the sessions and subscriptions of a tenant in the groups that the node leads.
 func (s *Service) Counted(tenant string) (sessions, subscriptions int64) {
-	s.managers.Range(func(_, m any) bool {
-		c := m.(*manager).usage(subject{tenant: tenant})
+	for m := range s.managers.All() {
+		c := m.usage(subject{tenant: tenant})
 		sessions += c.sessions
 		subscriptions += c.subscriptions
-		return true
-	})
+	}
 	return sessions, subscriptions
 }

@@ -167,11 +167,11 @@ func (l listing) Totals(context.Context, *kernelpb.Empty) (*sessionpb.GroupTotal
 // GroupTotals returns the counters of a data group that this node leads, or nil if it has no
 // sessions. The caller owns the result. The cost does not depend on the number of sessions.
 func (s *Service) GroupTotals(l *leader.Leader) *sessionpb.GroupTotals {
-	m, ok := s.managers.Load(l.Location().Group)
-	if !ok || m.(*manager).leader != l {
+	m, ok := s.managerOf(l.Location().Group)
+	if !ok || m.leader != l {
 		return nil
 	}
-	return m.(*manager).groupTotals()
+	return m.groupTotals()
 }
 
 func (m *manager) groupTotals() *sessionpb.GroupTotals {

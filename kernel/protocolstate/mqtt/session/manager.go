@@ -67,27 +67,19 @@ type entry struct {
 	unsaved   map[string][]byte // writes that the disk had no space for; nil values delete
 }
 
-func startManager(s *Service, l *leader.Leader) {
+func (s *Service) newManager(ctx context.Context, l *leader.Leader) *manager {
 	m := &manager{
 		Service: s, leader: l, store: l.Store(), inboxes: s.cfg.Inboxes.At(l), tally: newTally(),
 		ready: make(chan struct{}), counted: make(chan struct{}), offlineCommits: make(chan struct{}, maxOfflineCommits),
 		impatient: make(chan struct{}), entries: make(map[name]*entry), unsettled: make(map[name]struct{}),
 	}
-	ctx, cancel := context.WithCancel(l.Context())
 	m.ctx = ctx
 	m.sweeper = newSweeper(m)
 	m.epochs.Store(l.Term() << epochBits)
 	time.AfterFunc(countWait, func() { close(m.impatient) })
-	group := l.Location().Group
-	s.managers.Store(group, m)
 	s.cfg.Router.Register(ctx, l.Location(), &sessionpb.Manager_ServiceDesc, m)
 	m.serveListing()
-	go func() {
-		defer s.managers.CompareAndDelete(group, m)
-		defer cancel()
-		defer context.AfterFunc(s.ctx, cancel)()
-		m.run()
-	}()
+	return m
 }
 
 // run does the background work of the term.
@@ -112,25 +104,15 @@ func (m *manager) retry(fn func() error) bool {
 		if err == nil {
 			return true
 		}
-		if !m.sleep(retryPause) {
+		if !kernel.Sleep(m.ctx, retryPause) {
 			return false
 		}
 		m.limitLog.Warn().Err(err).Msg("failed to read the MQTT sessions; will retry")
 	}
 }
 
-// sleep waits for d, and returns false if the term ends first.
-func (m *manager) sleep(d time.Duration) bool {
-	select {
-	case <-m.ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
 func (m *manager) every(interval time.Duration, fn func()) {
-	for m.sleep(max(interval, time.Millisecond)) {
+	for kernel.Sleep(m.ctx, max(interval, time.Millisecond)) {
 		fn()
 	}
 }

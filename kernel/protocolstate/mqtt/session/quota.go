@@ -182,12 +182,11 @@ func (s *Service) room(q quota, n int64, arrival uint64) (room int64, wait <-cha
 		s.estimates.subjects[q.subject] = e
 	}
 	room = q.limit
-	s.managers.Range(func(_, m any) bool {
-		room -= max(m.(*manager).tally.of(q.subject).of(q.what), 0)
-		return true
-	})
+	for m := range s.managers.All() {
+		room -= max(m.tally.of(q.subject).of(q.what), 0)
+	}
 	for group, c := range e.groups {
-		if _, local := s.managers.Load(group); !local {
+		if _, local := s.managerOf(group); !local {
 			room -= c.of(q.what)
 		}
 	}
@@ -213,7 +212,7 @@ func (s *Service) refresh(of subject, e *estimate) <-chan struct{} {
 	s.estimates.sequence++
 	asked := s.estimates.sequence
 	groups := slices.DeleteFunc(topology.ReadyGroups(s.cfg.View.State()), func(group uint32) bool {
-		_, local := s.managers.Load(group)
+		_, local := s.managerOf(group)
 		return local || s.cfg.Now().Sub(s.estimates.silent[group]) < silentPause
 	})
 	go func() {
@@ -261,12 +260,11 @@ func (m *manager) Usage(_ context.Context, req *sessionpb.UsageRequest) (*sessio
 // LocalUsage returns the sessions and subscriptions of a tenant, or of a user if tenant is empty, in
 // the data groups that this node leads.
 func (s *Service) LocalUsage(tenant, user string) (sessions, subscriptions int64) {
-	s.managers.Range(func(_, m any) bool {
-		c := m.(*manager).usage(subject{tenant, user}).positive()
+	for m := range s.managers.All() {
+		c := m.usage(subject{tenant, user}).positive()
 		sessions += c.sessions
 		subscriptions += c.subscriptions
-		return true
-	})
+	}
 	return sessions, subscriptions
 }
 

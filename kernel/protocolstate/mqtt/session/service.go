@@ -119,8 +119,8 @@ type Service struct {
 	cancel   context.CancelFunc
 
 	packetIDs atomic.Int64 // inbound QoS 2 IDs of the attached sessions
-	managers  sync.Map     // *manager by data group, for those that this node leads
-	clients   sync.Map     // *managerClient by data group
+	managers  *leader.Terms[*manager]
+	clients   sync.Map // *managerClient by data group
 
 	tallyMu   sync.Mutex // guards estimates and the tallies of the managers
 	estimates estimates
@@ -142,12 +142,8 @@ func New(cfg Config) *Service {
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
 		cfg.Router.Register(ctx, kernel.Location{Process: id}, &sessionpb.Peer_ServiceDesc, peer{Service: s})
 	})
-	cfg.Host.OnLead(func(l *leader.Leader) {
-		cfg.Router.Register(l.Context(), l.Location(), &sessionpb.PacketIDs_ServiceDesc, packetIDServer{store: l.Store()})
-		if l.Location().Process == 0 {
-			startManager(s, l)
-		}
-	})
+	leader.NewTerms(cfg.Host, leader.TermConfig[struct{}]{InMemory: true, Open: s.servePacketIDs})
+	s.managers = leader.NewTerms(cfg.Host, leader.TermConfig[*manager]{Open: s.newManager, Run: (*manager).run})
 	return s
 }
 
@@ -165,6 +161,17 @@ func (s *Service) Close() {
 		}
 	}
 	s.cancel()
+	s.managers.Close()
+}
+
+func (s *Service) servePacketIDs(ctx context.Context, l *leader.Leader) struct{} {
+	s.cfg.Router.Register(ctx, l.Location(), &sessionpb.PacketIDs_ServiceDesc, packetIDServer{store: l.Store()})
+	return struct{}{}
+}
+
+// managerOf returns the manager of a data group. ok is false unless this node leads it.
+func (s *Service) managerOf(group uint32) (m *manager, ok bool) {
+	return s.managers.At(kernel.Location{Group: group})
 }
 
 func (s *Service) packetIDsAt(l kernel.Location) sessionpb.PacketIDsClient {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -126,7 +127,7 @@ func (s *sweeper) serve(requests, start <-chan struct{}, work func(*visitor) err
 // settle tries again to store the sessions whose last commit failed.
 func (s *sweeper) settle(v *visitor) error {
 	m := s.m
-	if !m.sleep(retryPause) {
+	if !kernel.Sleep(m.ctx, retryPause) {
 		return nil
 	}
 	m.mu.Lock()
@@ -210,7 +211,7 @@ func (v *visitor) visit(names []name, skipLocked bool) {
 	case <-done:
 	case <-time.After(batchWait):
 	}
-	m.sleep(min(m.cfg.Now().Sub(began), batchWait) * time.Duration(len(names)) / sweepBatch)
+	kernel.Sleep(m.ctx, min(m.cfg.Now().Sub(began), batchWait)*time.Duration(len(names))/sweepBatch)
 }
 
 // visit does a session's due work. Work that fails is scheduled again.
