@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // catchUpWait is how long a drain waits for lagging voters, which may have just restarted.
@@ -53,7 +54,7 @@ func (mgr *Manager) awaitStoppable(ctx context.Context, m *catalog.Node) error {
 		asked := time.Now()
 		mgr.askAll(ctx, mgr.reachable(), heartbeatTimeout)
 		err := mgr.viewSince(asked).checkStoppable(m)
-		if err == nil || time.Since(begun) >= catchUpWait || !pause(ctx, operatePause) {
+		if err == nil || time.Since(begun) >= catchUpWait || !kernel.Sleep(ctx, operatePause) {
 			return err
 		}
 	}
@@ -66,7 +67,7 @@ func (mgr *Manager) Move(ctx context.Context, group uint32, node string) error {
 	if r == nil {
 		return errStarting
 	}
-	if d, ok := r.Catalog.State().DataGroup(group); group != metasvc.CatalogGroup && (!ok || abandoned(d)) {
+	if d, ok := r.Catalog.State().DataGroup(group); group != metasvc.CatalogGroup && (!ok || placement.Abandoned(d)) {
 		return kernel.Errorf(kernel.CodeNotFound, "data group", fmt.Sprint(group), "no such data group")
 	}
 	// Transfer first, so that a refused transfer leaves no pin.
@@ -133,12 +134,8 @@ func (v *view) pin(group uint32, node string) []catalog.DataGroup {
 // unpin returns the data groups without pins and with balanced preferred leaders.
 func (mgr *Manager) unpin(v *view) (list []catalog.DataGroup) {
 	p := mgr.newPlanner(v, time.Now())
-	for _, g := range p.groups {
-		g.Replicas, g.Pinned = slices.Clone(g.Replicas), false
-	}
-	for p.moveLeader() {
-	}
-	for _, g := range p.groups {
+	p.Unpin()
+	for _, g := range p.Groups {
 		if d, _ := v.state.DataGroup(g.ID); d.Pinned || !slices.Equal(d.Replicas, g.Replicas) {
 			list = append(list, g.DataGroup)
 		}

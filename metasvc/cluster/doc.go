@@ -6,7 +6,7 @@
 // node whose data directory was wiped, copied, rolled back or removed. After
 // [Manager.Attach], a reconciler makes the cluster follow the catalog:
 //
-//   - The catalog leader assigns replicas and preferred leaders to nodes (replica_placement.go).
+//   - The catalog leader assigns replicas and preferred leaders to nodes (package placement).
 //   - Each node opens the replicas assigned to it and deletes the others (replicas.go).
 //   - Each group's leader adds, promotes and removes members one at a time (membership.go),
 //     and hands leadership to the preferred node (leader_transfer.go).

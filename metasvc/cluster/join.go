@@ -90,7 +90,7 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		if time.Since(start) >= joinQuiet && logged.due(err) {
 			mgr.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
-		if !pause(ctx, joinPause) {
+		if !kernel.Sleep(ctx, joinPause) {
 			return JoinResponse{}, fmt.Errorf("cluster: join: %w (%w)", ctx.Err(), err)
 		}
 	}

@@ -59,7 +59,7 @@ func (mgr *Manager) operate(ctx context.Context, op *clusterpb.Operation) (*clus
 		_, noLeader := errors.AsType[leaderless](err)
 		retry := !noLeader && (try < minTries || unanswered && time.Since(begun) < leaderTime)
 		switch {
-		case retry && pause(ctx, operatePause):
+		case retry && kernel.Sleep(ctx, operatePause):
 			op.Again = true
 		case unknown:
 			return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown, and the operation may still complete; check trivium cluster status: %v", err)
@@ -193,7 +193,7 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 // await polls until done returns true. It returns false if ctx ends or the node closes first.
 func (mgr *Manager) await(ctx context.Context, done func(*catalog.State) bool) bool {
 	for !done(mgr.replicas.Load().Catalog.State()) {
-		if !pause(ctx, pollInterval) || mgr.ctx.Err() != nil {
+		if !kernel.Sleep(ctx, pollInterval) || mgr.ctx.Err() != nil {
 			return false
 		}
 	}

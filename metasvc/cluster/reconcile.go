@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/version"
@@ -162,22 +163,12 @@ func (mgr *Manager) start(t *task, group uint32, do step) {
 			if t.logged.due(err) {
 				mgr.log.Warn().Err(err).Uint32("data_group", group).Msg("failed to reconcile cluster membership; retrying")
 			}
-			pause(mgr.ctx, changePause)
+			kernel.Sleep(mgr.ctx, changePause)
 		}
 		t.busy.Store(false)
 		mgr.triggerHeartbeat()
 		mgr.wakeReconciler()
 	})
-}
-
-// pause waits for d. It returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // leaderStep returns the next change to a group that this node leads, or nil. d is nil for

@@ -65,7 +65,7 @@ func (mgr *Manager) Remove(ctx context.Context, node string, force bool, report 
 				report(now)
 			}
 		}
-		if time.Since(advanced) > removalStall || mgr.ctx.Err() != nil || !pause(ctx, pollInterval) {
+		if time.Since(advanced) > removalStall || mgr.ctx.Err() != nil || !kernel.Sleep(ctx, pollInterval) {
 			return last, nil
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // lost reports whether a node has been unreachable for cluster.replace_after. Time before
@@ -22,29 +23,29 @@ func (mgr *Manager) lost(raftID string, leadSince time.Time) bool {
 }
 
 // newPlanner returns the planner of the catalog leader.
-func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *planner {
+func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner {
 	settings := mgr.settings.effective(v.state)
-	p := &planner{count: settings.DataGroups, factor: settings.ReplicationFactor}
+	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
-		one := planNode{raft: c.Raft, zone: c.Zone, low: v.infos[c.Raft].GetLow()}
+		one := placement.Node{ID: c.Raft, Zone: c.Zone, Low: v.infos[c.Raft].GetLow()}
 		switch i := v.infos[c.Raft]; {
 		case c.Leaving:
-			one.state = nodeLeaving
+			one.State = placement.Leaving
 		case mgr.lost(c.Raft, leadSince):
-			one.state = nodeLost
+			one.State = placement.Lost
 		case !i.GetAttached() || i.Stopping || !isMember(members, c.Raft):
-			one.state = nodeDown // a node that is alone in the catalog bootstraps empty replicas
+			one.State = placement.Down // a node that is alone in the catalog bootstraps empty replicas
 		}
-		p.nodes = append(p.nodes, one)
+		p.Nodes = append(p.Nodes, one)
 	}
 	v.state.DataGroups(func(d *catalog.DataGroup) {
-		one := &planGroup{DataGroup: *d}
+		one := &placement.Group{DataGroup: *d}
 		if g, leader := v.group(d.ID); leader != "" {
-			one.voters = append([]string{leader}, slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return id == leader })...)
-			one.pending = len(g.Learners) > 0 || !g.Committed
+			one.Voters = append([]string{leader}, slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return id == leader })...)
+			one.Pending = len(g.Learners) > 0 || !g.Committed
 		}
-		p.groups = append(p.groups, one)
+		p.Groups = append(p.Groups, one)
 	})
 	return p
 }
@@ -55,16 +56,16 @@ func (mgr *Manager) planStep(v *view, leadSince time.Time) step {
 		return nil // the node records come first
 	}
 	p := mgr.newPlanner(v, leadSince)
-	if len(p.plan()) > 0 {
+	if len(p.Plan()) > 0 {
 		return func(ctx context.Context) error {
-			_, err := mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return mgr.newPlanner(v, leadSince).plan() })
+			_, err := mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return mgr.newPlanner(v, leadSince).Plan() })
 			return err
 		}
 	}
 	placed := &clusterpb.Placed{Revision: v.state.Revision()}
-	for _, one := range p.nodes {
-		if one.state == nodeUp {
-			placed.Nodes = append(placed.Nodes, one.raft)
+	for _, one := range p.Nodes {
+		if one.State == placement.Up {
+			placed.Nodes = append(placed.Nodes, one.ID)
 		}
 	}
 	if old := mgr.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) { // a joining node must be able to reach the revision
@@ -104,7 +105,7 @@ func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 		return mgr.staleStep(v, d, g)
 	case assigned || g == nil:
 		return nil
-	case abandoned(d):
+	case placement.Abandoned(d):
 		return func(context.Context) error {
 			g.Close()
 			return mgr.dropReplica(d.ID, g.Epoch, g.Raft.Term()+1, math.MaxUint64)
@@ -181,6 +182,6 @@ func (mgr *Manager) AwaitDataGroups(ctx context.Context, seedTime time.Duration)
 		if time.Since(begun) < seedTime {
 			nodes = max(nodes, seeds)
 		}
-		return ready >= min(cmp.Or(mgr.settings.effective(s).DataGroups, nodes), MaxDataGroups)
+		return ready >= min(cmp.Or(mgr.settings.effective(s).DataGroups, nodes), placement.MaxDataGroups)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // Defaults of Config.Settings.
@@ -41,8 +42,8 @@ type setting struct {
 
 var settings = []setting{
 	{"cluster.data_groups", func(s catalog.Settings) string { return strconv.Itoa(s.DataGroups) }, func(s *catalog.Settings, text string) (err error) {
-		if s.DataGroups, err = strconv.Atoi(text); err != nil || s.DataGroups < 0 || s.DataGroups > MaxDataGroups {
-			return fmt.Errorf("want a number from 0 to %d", MaxDataGroups)
+		if s.DataGroups, err = strconv.Atoi(text); err != nil || s.DataGroups < 0 || s.DataGroups > placement.MaxDataGroups {
+			return fmt.Errorf("want a number from 0 to %d", placement.MaxDataGroups)
 		}
 		return nil
 	}},

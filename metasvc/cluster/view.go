@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // view is a snapshot of what this node knows about the cluster.
@@ -103,7 +104,7 @@ func (v *view) group(id uint32) (best *GroupInfo, leader string) {
 // dataGroups returns the data groups that are not abandoned.
 func (v *view) dataGroups() (list []*catalog.DataGroup) {
 	v.state.DataGroups(func(g *catalog.DataGroup) {
-		if !abandoned(g) {
+		if !placement.Abandoned(g) {
 			list = append(list, g)
 		}
 	})

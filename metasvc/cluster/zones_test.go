@@ -19,54 +19,6 @@ func shuffled(layout string, seed uint64) []byte {
 	return zones
 }
 
-// checkSpread checks that no group has two replicas in one zone.
-func (p *planner) checkSpread(t *testing.T, what string) {
-	t.Helper()
-	for _, g := range p.groups {
-		if len(g.Replicas) != 3 || slices.ContainsFunc(g.Replicas, func(id string) bool { return p.neighbors(g, id) > 0 }) {
-			t.Fatalf("%s: group %d has the replicas %v, want three in different zones", what, g.ID, g.Replicas)
-		}
-	}
-}
-
-func TestPlanSpreadsReplicasOverZonesInAnyJoinOrder(t *testing.T) {
-	for _, layout := range zoneLayouts {
-		for seed := range uint64(10) {
-			p, zones := newTestPlanner(0, 3), shuffled(layout, seed)
-			for i, zone := range zones {
-				p.grow(i + 1)
-				p.nodes[i].zone = string(zone)
-				p.converge(t)
-			}
-			p.checkSpread(t, string(zones))
-			if layout == "aabbcc" || layout == "aaabbbccc" {
-				p.checkBalanced(t)
-			}
-		}
-	}
-}
-
-func TestPlanSpreadsReplicasAgainWhenAZoneReturns(t *testing.T) {
-	p := newTestPlanner(0, 3)
-	p.grow(6)
-	p.converge(t)
-	for i, zone := range "aabbcc" {
-		p.nodes[i].zone = string(zone)
-	}
-	p.converge(t)
-	p.checkSpread(t, "after the nodes got zones")
-	p.nodes[0].state = nodeLost
-	p.converge(t)
-	p.checkSpread(t, "after the loss of a node")
-	p.nodes[1].state = nodeLost
-	p.converge(t)
-	p.checkBalanced(t)
-	p.nodes[0].state, p.nodes[1].state = nodeUp, nodeUp
-	p.converge(t)
-	p.checkSpread(t, "after the zone returned")
-	p.checkBalanced(t)
-}
-
 // convergeVoters applies the changes of a catalog leader until there are none.
 func convergeVoters(t *testing.T, w *wanted, have []raftgroup.Server) []raftgroup.Server {
 	t.Helper()

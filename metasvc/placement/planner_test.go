@@ -1,4 +1,4 @@
-package cluster
+package placement
 
 import (
 	"fmt"
@@ -10,30 +10,30 @@ import (
 )
 
 // newTestPlanner returns the planner of a new single-node cluster.
-func newTestPlanner(count, factor int) *planner {
-	first := &planGroup{DataGroup: catalog.DataGroup{ID: 1, Ready: true}, voters: []string{"1"}}
-	return &planner{nodes: []planNode{{raft: "1"}}, groups: []*planGroup{first}, count: count, factor: factor}
+func newTestPlanner(count, factor int) *Planner {
+	first := &Group{DataGroup: catalog.DataGroup{ID: 1, Ready: true}, Voters: []string{"1"}}
+	return &Planner{Nodes: []Node{{ID: "1"}}, Groups: []*Group{first}, Count: count, Factor: factor}
 }
 
 // grow adds nodes until there are n.
-func (p *planner) grow(n int) {
-	for len(p.nodes) < n {
-		p.nodes = append(p.nodes, planNode{raft: fmt.Sprint(len(p.nodes) + 1)})
+func (p *Planner) grow(n int) {
+	for len(p.Nodes) < n {
+		p.Nodes = append(p.Nodes, Node{ID: fmt.Sprint(len(p.Nodes) + 1)})
 	}
 }
 
 // converge plans and lets the Raft groups follow until nothing changes. It checks that a
 // round replaces at most one healthy replica of a group.
-func (p *planner) converge(t *testing.T) {
+func (p *Planner) converge(t *testing.T) {
 	t.Helper()
 	for range 100 {
-		changed := p.plan()
-		for _, g := range p.groups {
-			left := slices.DeleteFunc(slices.Clone(g.voters), func(id string) bool { return slices.Contains(g.Replicas, id) || p.state(id) >= nodeLost })
+		changed := p.Plan()
+		for _, g := range p.Groups {
+			left := slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return slices.Contains(g.Replicas, id) || p.state(id) >= Lost })
 			if len(left) > 1 && g.Ready {
-				t.Fatalf("group %d moves from %v to %v, want one replica at a time", g.ID, g.voters, g.Replicas)
+				t.Fatalf("group %d moves from %v to %v, want one replica at a time", g.ID, g.Voters, g.Replicas)
 			}
-			g.voters = slices.Clone(g.Replicas)
+			g.Voters = slices.Clone(g.Replicas)
 		}
 		if len(changed) == 0 {
 			return
@@ -44,19 +44,19 @@ func (p *planner) converge(t *testing.T) {
 
 // checkBalanced checks that the counts of replicas and of preferred leaders differ by at most
 // one between the nodes that are up.
-func (p *planner) checkBalanced(t *testing.T) {
+func (p *Planner) checkBalanced(t *testing.T) {
 	t.Helper()
 	var replicas, leaders []int
-	for _, n := range p.nodes {
-		if n.state == nodeUp {
-			replicas, leaders = append(replicas, p.replicas(n.raft)), append(leaders, p.leaders(n.raft, true))
+	for _, n := range p.Nodes {
+		if n.State == Up {
+			replicas, leaders = append(replicas, p.replicas(n.ID)), append(leaders, p.leaders(n.ID, true))
 		}
 	}
 	if slices.Max(replicas)-slices.Min(replicas) > 1 || slices.Max(leaders)-slices.Min(leaders) > 1 {
 		t.Errorf("nodes have %v replicas and %v leaders, want a difference of at most one", replicas, leaders)
 	}
-	for _, g := range p.groups {
-		if want := min(p.factor, len(replicas)); !abandoned(&g.DataGroup) && (len(g.Replicas) != want || !g.Ready) {
+	for _, g := range p.Groups {
+		if want := min(p.Factor, len(replicas)); !Abandoned(&g.DataGroup) && (len(g.Replicas) != want || !g.Ready) {
 			t.Errorf("group %+v, want it ready with %d replicas", g.DataGroup, want)
 		}
 	}
@@ -72,8 +72,8 @@ func TestPlanBalancesGrowingCluster(t *testing.T) {
 						p.grow(n)
 						p.converge(t)
 						p.checkBalanced(t)
-						if want := min(n, MaxDataGroups); count == 0 && len(p.groups) != want || count > 0 && len(p.groups) != count {
-							t.Fatalf("%d nodes have %d groups", n, len(p.groups))
+						if want := min(n, MaxDataGroups); count == 0 && len(p.Groups) != want || count > 0 && len(p.Groups) != count {
+							t.Fatalf("%d nodes have %d groups", n, len(p.Groups))
 						}
 					}
 				})
@@ -89,11 +89,11 @@ func TestPlanBalancesShrinkingCluster(t *testing.T) {
 		p.grow(8)
 		p.converge(t)
 		for _, i := range rng.Perm(8)[:7] {
-			p.nodes[i].state = nodeLeaving
+			p.Nodes[i].State = Leaving
 			p.converge(t)
 			p.checkBalanced(t)
-			if n := p.replicas(p.nodes[i].raft); n != 0 || len(p.groups) != 8 {
-				t.Fatalf("seed %d: the leaving node has %d replicas of %d groups, want 0 of 8", seed, n, len(p.groups))
+			if n := p.replicas(p.Nodes[i].ID); n != 0 || len(p.Groups) != 8 {
+				t.Fatalf("seed %d: the leaving node has %d replicas of %d groups, want 0 of 8", seed, n, len(p.Groups))
 			}
 		}
 	}
@@ -103,24 +103,24 @@ func TestPlanReplacesOnlyLostNodes(t *testing.T) {
 	p := newTestPlanner(0, 3)
 	p.grow(3)
 	p.converge(t)
-	p.nodes[2].state = nodeLost
-	if changed := p.plan(); changed != nil {
+	p.Nodes[2].State = Lost
+	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes without a spare node = %+v, want none", changed)
 	}
-	p.nodes[2].state = nodeUp
+	p.Nodes[2].State = Up
 	p.grow(4)
 	p.converge(t)
-	p.nodes[2].state = nodeDown
-	if changed := p.plan(); changed != nil {
+	p.Nodes[2].State = Down
+	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes for a node that is briefly down = %+v, want none", changed)
 	}
-	p.nodes[2].state = nodeLost
+	p.Nodes[2].State = Lost
 	p.converge(t)
 	if n := p.replicas("3"); n != 0 {
 		t.Errorf("the lost node has %d replicas, want 0", n)
 	}
 	p.checkBalanced(t)
-	p.nodes[2].state = nodeUp
+	p.Nodes[2].State = Up
 	p.converge(t)
 	p.checkBalanced(t)
 }
@@ -130,8 +130,8 @@ func TestPlanAvoidsLowDisks(t *testing.T) {
 	p.grow(3)
 	p.converge(t)
 	p.grow(4)
-	p.nodes[3].low, p.nodes[0].state = true, nodeLost
-	if changed := p.plan(); changed != nil {
+	p.Nodes[3].Low, p.Nodes[0].State = true, Lost
+	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes with a full spare node = %+v, want none", changed)
 	}
 }
@@ -141,14 +141,14 @@ func TestPlanWaitsForVotersOfNewGroup(t *testing.T) {
 	p.grow(2)
 	p.converge(t)
 	p.grow(3)
-	p.plan()
-	g := p.groups[2]
+	p.Plan()
+	g := p.Groups[2]
 	if g.Bootstrap != "3" || g.Replicas[0] != "3" {
 		t.Errorf("new group = %+v, want the new node to bootstrap and lead it", g.DataGroup)
 	}
 	for _, voters := range [][]string{nil, {"3"}, {"3", "1"}, {"3", "1", "2"}} {
-		g.voters = voters
-		p.plan()
+		g.Voters = voters
+		p.Plan()
 		if g.Ready != (len(voters) == 3) {
 			t.Errorf("with voters %v: ready = %v", voters, g.Ready)
 		}
@@ -160,13 +160,13 @@ func TestPlanAbandonsGroupOfLostBootstrapNode(t *testing.T) {
 	p.grow(3)
 	p.converge(t)
 	p.grow(4)
-	p.plan()
-	p.nodes[3].state = nodeLost
+	p.Plan()
+	p.Nodes[3].State = Lost
 	p.converge(t)
-	p.nodes[3].state = nodeUp
+	p.Nodes[3].State = Up
 	p.converge(t)
-	if !abandoned(&p.groups[3].DataGroup) || len(p.groups) != 5 {
-		t.Errorf("group 4 = %+v of %d groups, want it abandoned and replaced by group 5", p.groups[3].DataGroup, len(p.groups))
+	if !Abandoned(&p.Groups[3].DataGroup) || len(p.Groups) != 5 {
+		t.Errorf("group 4 = %+v of %d groups, want it abandoned and replaced by group 5", p.Groups[3].DataGroup, len(p.Groups))
 	}
 	p.checkBalanced(t)
 }
@@ -175,9 +175,9 @@ func TestPlanKeepsPinnedLeaders(t *testing.T) {
 	p := newTestPlanner(0, 3)
 	p.grow(3)
 	p.converge(t)
-	g := p.groups[0]
+	g := p.Groups[0]
 	g.Replicas, g.Pinned = []string{"2", "1", "3"}, true
-	if changed := p.plan(); changed != nil {
+	if changed := p.Plan(); changed != nil {
 		t.Errorf("changes after pinning one group = %+v, want none", changed)
 	}
 	p.grow(9)
@@ -185,7 +185,7 @@ func TestPlanKeepsPinnedLeaders(t *testing.T) {
 	if g.Replicas[0] != "2" || !g.Pinned {
 		t.Errorf("after growth the pinned group is %+v, want node 2 first", g.DataGroup)
 	}
-	p.nodes[1].state = nodeLeaving
+	p.Nodes[1].State = Leaving
 	p.converge(t)
 	if g.Pinned {
 		t.Error("the pin outlived its node")
@@ -195,7 +195,7 @@ func TestPlanKeepsPinnedLeaders(t *testing.T) {
 func TestPlanChangesReplicationFactor(t *testing.T) {
 	p := newTestPlanner(0, 3)
 	p.grow(6)
-	for _, p.factor = range []int{3, 5, 3} {
+	for _, p.Factor = range []int{3, 5, 3} {
 		p.converge(t)
 		p.checkBalanced(t)
 	}

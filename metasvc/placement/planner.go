@@ -1,4 +1,6 @@
-package cluster
+// Package placement decides which nodes hold the replicas of each data group, and which of them should
+// lead it. It does no I/O: package cluster gathers the inputs and carries out the plan.
+package placement
 
 import (
 	"cmp"
@@ -10,52 +12,53 @@ import (
 // MaxDataGroups limits the number of data groups.
 const MaxDataGroups = 16
 
-// nodeState is a node's availability to the planner.
-type nodeState int
+// State is a node's availability to the planner.
+type State int
 
+// The states of a node, from best to worst.
 const (
-	nodeUp      nodeState = iota
-	nodeDown              // unreachable or starting; it keeps its replicas
-	nodeLost              // unreachable for too long; its replicas move if they can
-	nodeLeaving           // being removed, or not a member
+	Up      State = iota
+	Down          // unreachable or starting; it keeps its replicas
+	Lost          // unreachable for too long; its replicas move if they can
+	Leaving       // being removed, or not a member
 )
 
-// planNode is a cluster member.
-type planNode struct {
-	raft  string
-	zone  string // a node without one shares its zone with no other
-	state nodeState
-	low   bool // low on disk space
+// Node is a cluster member.
+type Node struct {
+	ID    string // its Raft ID
+	Zone  string // a node without one shares its zone with no other
+	State State
+	Low   bool // low on disk space
 }
 
-// planGroup is a data group and the state of its Raft group.
-type planGroup struct {
+// Group is a data group and the state of its Raft group.
+type Group struct {
 	catalog.DataGroup
-	voters  []string // as reported by its leader, which comes first; nil without a leader
-	pending bool     // it has learners or an uncommitted configuration
+	Voters  []string // as reported by its leader, which comes first; nil without a leader
+	Pending bool     // it has learners or an uncommitted configuration
 }
 
-// planner assigns replicas and preferred leaders to nodes. It is a pure function of its
+// Planner assigns replicas and preferred leaders to nodes. It is a pure function of its
 // fields. It only changes the desired state; each group's leader makes the Raft group follow.
-type planner struct {
-	nodes  []planNode
-	groups []*planGroup // by ID; plan modifies them
-	count  int          // number of data groups; 0 means one per node
-	factor int          // replicas per group
+type Planner struct {
+	Nodes  []Node
+	Groups []*Group // by ID; Plan modifies them
+	Count  int      // number of data groups; 0 means one per node
+	Factor int      // replicas per group
 }
 
-// abandoned reports whether a group was given up before it became ready. It never held data,
+// Abandoned reports whether a group was given up before it became ready. It never held data,
 // and its ID is not used again.
-func abandoned(g *catalog.DataGroup) bool { return !g.Ready && len(g.Replicas) == 0 }
+func Abandoned(g *catalog.DataGroup) bool { return !g.Ready && len(g.Replicas) == 0 }
 
-// plan returns the data groups that must be created or changed.
-func (p *planner) plan() (changed []catalog.DataGroup) {
+// Plan returns the data groups that must be created or changed.
+func (p *Planner) Plan() (changed []catalog.DataGroup) {
 	before := map[uint32]catalog.DataGroup{}
-	for _, g := range p.groups {
+	for _, g := range p.Groups {
 		before[g.ID] = g.DataGroup
 		g.Replicas = slices.Clone(g.Replicas)
 	}
-	for _, g := range p.groups {
+	for _, g := range p.Groups {
 		p.repair(g)
 	}
 	for p.addGroup() {
@@ -64,7 +67,7 @@ func (p *planner) plan() (changed []catalog.DataGroup) {
 	}
 	for p.moveLeader() {
 	}
-	for _, g := range p.groups {
+	for _, g := range p.Groups {
 		old, existed := before[g.ID]
 		if !existed {
 			g.Bootstrap = g.Replicas[0]
@@ -77,19 +80,28 @@ func (p *planner) plan() (changed []catalog.DataGroup) {
 	return changed
 }
 
-func (p *planner) state(raftID string) nodeState {
-	for _, n := range p.nodes {
-		if n.raft == raftID {
-			return n.state
+// Unpin removes the pins of all groups, and balances their preferred leaders.
+func (p *Planner) Unpin() {
+	for _, g := range p.Groups {
+		g.Replicas, g.Pinned = slices.Clone(g.Replicas), false
+	}
+	for p.moveLeader() {
+	}
+}
+
+func (p *Planner) state(raftID string) State {
+	for _, n := range p.Nodes {
+		if n.ID == raftID {
+			return n.State
 		}
 	}
-	return nodeLeaving
+	return Leaving
 }
 
 // nodesUpTo counts the nodes whose state is at least as good as s.
-func (p *planner) nodesUpTo(s nodeState) (count int) {
-	for _, n := range p.nodes {
-		if n.state <= s {
+func (p *Planner) nodesUpTo(s State) (count int) {
+	for _, n := range p.Nodes {
+		if n.State <= s {
 			count++
 		}
 	}
@@ -97,8 +109,8 @@ func (p *planner) nodesUpTo(s nodeState) (count int) {
 }
 
 // replicas counts the replicas assigned to a node.
-func (p *planner) replicas(raftID string) (count int) {
-	for _, g := range p.groups {
+func (p *Planner) replicas(raftID string) (count int) {
+	for _, g := range p.Groups {
 		if slices.Contains(g.Replicas, raftID) {
 			count++
 		}
@@ -108,8 +120,8 @@ func (p *planner) replicas(raftID string) (count int) {
 
 // leaders counts the groups that prefer a node as their leader. A pinned group counts for
 // the node only if pinned is set, so that pinning one group does not move others.
-func (p *planner) leaders(raftID string, pinned bool) (count int) {
-	for _, g := range p.groups {
+func (p *Planner) leaders(raftID string, pinned bool) (count int) {
+	for _, g := range p.Groups {
 		if len(g.Replicas) > 0 && g.Replicas[0] == raftID && (pinned || !g.Pinned) {
 			count++
 		}
@@ -118,17 +130,17 @@ func (p *planner) leaders(raftID string, pinned bool) (count int) {
 }
 
 // zone returns a node's zone, or "".
-func (p *planner) zone(raftID string) string {
-	for _, n := range p.nodes {
-		if n.raft == raftID {
-			return n.zone
+func (p *Planner) zone(raftID string) string {
+	for _, n := range p.Nodes {
+		if n.ID == raftID {
+			return n.Zone
 		}
 	}
 	return ""
 }
 
 // inZone counts the replicas of g in a zone, except the one on the node without.
-func (p *planner) inZone(g *planGroup, zone, without string) (count int) {
+func (p *Planner) inZone(g *Group, zone, without string) (count int) {
 	for _, id := range g.Replicas {
 		if zone != "" && id != without && p.zone(id) == zone {
 			count++
@@ -138,21 +150,24 @@ func (p *planner) inZone(g *planGroup, zone, without string) (count int) {
 }
 
 // neighbors counts the other replicas of g in the zone of one of its replicas.
-func (p *planner) neighbors(g *planGroup, raftID string) int {
+func (p *Planner) neighbors(g *Group, raftID string) int {
 	return p.inZone(g, p.zone(raftID), raftID)
 }
 
 // candidate returns the best node for a replica of g that replaces the one on the node without,
 // which may be empty, or nil. It prefers a node with disk space, then the zone with the fewest
 // replicas of g, then the node with the fewest replicas.
-func (p *planner) candidate(g *planGroup, without string) (best *planNode) {
+func (p *Planner) candidate(g *Group, without string) (best *Node) {
 	var bestRank []int
-	for i := range p.nodes {
-		n := &p.nodes[i]
-		if n.state != nodeUp || slices.Contains(g.Replicas, n.raft) {
+	for i := range p.Nodes {
+		n := &p.Nodes[i]
+		if n.State != Up || slices.Contains(g.Replicas, n.ID) {
 			continue
 		}
-		rank := []int{count(n.low), p.inZone(g, n.zone, without), p.replicas(n.raft)}
+		rank := []int{0, p.inZone(g, n.Zone, without), p.replicas(n.ID)}
+		if n.Low {
+			rank[0] = 1
+		}
 		if best == nil || slices.Compare(rank, bestRank) < 0 {
 			best, bestRank = n, rank
 		}
@@ -161,79 +176,79 @@ func (p *planner) candidate(g *planGroup, without string) (best *planNode) {
 }
 
 // settled reports whether a ready group's voters are exactly its replicas, and all are up.
-func (p *planner) settled(g *planGroup) bool {
-	return g.Ready && !g.pending && len(g.voters) == len(g.Replicas) && !slices.ContainsFunc(g.Replicas, func(id string) bool {
-		return p.state(id) != nodeUp || !slices.Contains(g.voters, id)
+func (p *Planner) settled(g *Group) bool {
+	return g.Ready && !g.Pending && len(g.Voters) == len(g.Replicas) && !slices.ContainsFunc(g.Replicas, func(id string) bool {
+		return p.state(id) != Up || !slices.Contains(g.Voters, id)
 	})
 }
 
 // repair replaces a group's lost and leaving replicas and restores the replication factor.
-func (p *planner) repair(g *planGroup) {
+func (p *Planner) repair(g *Group) {
 	switch {
-	case abandoned(&g.DataGroup):
+	case Abandoned(&g.DataGroup):
 		return
-	case !g.Ready && p.state(g.Bootstrap) >= nodeLost:
+	case !g.Ready && p.state(g.Bootstrap) >= Lost:
 		g.Replicas = nil // no other node may bootstrap it
 		return
-	case g.voters == nil:
+	case g.Voters == nil:
 		return // without a leader no change can take effect
 	case len(g.Replicas) == 0:
-		g.Replicas = slices.Clone(g.voters) // the first group of a new cluster
+		g.Replicas = slices.Clone(g.Voters) // the first group of a new cluster
 	}
 	for i := len(g.Replicas) - 1; i >= 0; i-- {
 		s := p.state(g.Replicas[i])
-		if s < nodeLost {
+		if s < Lost {
 			continue
 		}
-		if n := p.candidate(g, g.Replicas[i]); n != nil && (!n.low || s == nodeLeaving) {
-			g.Replicas[i] = n.raft
-		} else if s == nodeLeaving && len(g.Replicas) > 1 {
+		if n := p.candidate(g, g.Replicas[i]); n != nil && (!n.Low || s == Leaving) {
+			g.Replicas[i] = n.ID
+		} else if s == Leaving && len(g.Replicas) > 1 {
 			g.Replicas = slices.Delete(g.Replicas, i, i+1)
 		}
 	}
 	p.fill(g)
-	if len(g.Replicas) > p.factor && p.settled(g) {
+	if len(g.Replicas) > p.Factor && p.settled(g) {
 		busiest := slices.MaxFunc(g.Replicas[1:], func(a, b string) int {
 			return cmp.Or(p.neighbors(g, a)-p.neighbors(g, b), p.replicas(a)-p.replicas(b))
 		})
 		g.Replicas = slices.DeleteFunc(g.Replicas, func(id string) bool { return id == busiest })
 	}
-	g.Ready = g.Ready || len(g.voters) >= min(p.factor, p.nodesUpTo(nodeLost))
+	g.Ready = g.Ready || len(g.Voters) >= min(p.Factor, p.nodesUpTo(Lost))
 }
 
 // fill adds replicas up to the replication factor.
-func (p *planner) fill(g *planGroup) {
-	for n := p.candidate(g, ""); n != nil && len(g.Replicas) < p.factor; n = p.candidate(g, "") {
-		g.Replicas = append(g.Replicas, n.raft)
+func (p *Planner) fill(g *Group) {
+	for n := p.candidate(g, ""); n != nil && len(g.Replicas) < p.Factor; n = p.candidate(g, "") {
+		g.Replicas = append(g.Replicas, n.ID)
 	}
 }
 
 // addGroup adds a group if there are too few. It reports whether it did.
-func (p *planner) addGroup() bool {
+func (p *Planner) addGroup() bool {
 	have := 0
-	for _, g := range p.groups {
-		if !abandoned(&g.DataGroup) {
+	for _, g := range p.Groups {
+		if !Abandoned(&g.DataGroup) {
 			have++
 		}
 	}
-	up := slices.DeleteFunc(slices.Clone(p.nodes), func(n planNode) bool { return n.state != nodeUp })
-	if len(up) == 0 || have >= min(cmp.Or(p.count, len(up)), MaxDataGroups) {
+	up := slices.DeleteFunc(slices.Clone(p.Nodes), func(n Node) bool { return n.State != Up })
+	if len(up) == 0 || have >= min(cmp.Or(p.Count, len(up)), MaxDataGroups) {
 		return false
 	}
-	first := slices.MinFunc(up, func(a, b planNode) int {
-		return cmp.Or(cmp.Compare(p.leaders(a.raft, true), p.leaders(b.raft, true)), cmp.Compare(p.replicas(a.raft), p.replicas(b.raft)))
+	first := slices.MinFunc(up, func(a, b Node) int {
+		return cmp.Or(cmp.Compare(p.leaders(a.ID, true), p.leaders(b.ID, true)), cmp.Compare(p.replicas(a.ID), p.replicas(b.ID)))
 	})
-	g := &planGroup{DataGroup: catalog.DataGroup{ID: p.groups[len(p.groups)-1].ID + 1, Replicas: []string{first.raft}}}
-	p.groups = append(p.groups, g)
+	g := &Group{DataGroup: catalog.DataGroup{ID: p.Groups[len(p.Groups)-1].ID + 1, Replicas: []string{first.ID}}}
+	p.Groups = append(p.Groups, g)
 	p.fill(g)
 	return true
 }
 
 // moveReplica makes the best move of a replica of a settled group, and reports whether there was
 // one. The group is then no longer settled, so it has one move at a time.
-func (p *planner) moveReplica() bool {
+func (p *Planner) moveReplica() bool {
 	var best move
-	for _, g := range p.groups {
+	for _, g := range p.Groups {
 		if !p.settled(g) {
 			continue
 		}
@@ -260,13 +275,13 @@ type move struct {
 // bestMove returns the move of a group's replica i to a zone with fewer of the group's replicas,
 // or else to a node that has at least two fewer replicas. The replica of a preferred leader is
 // the last choice.
-func (p *planner) bestMove(g *planGroup, i int) move {
+func (p *Planner) bestMove(g *Group, i int) move {
 	from := g.Replicas[i]
 	n := p.candidate(g, from)
-	if n == nil || n.low || i == 0 && g.Pinned {
+	if n == nil || n.Low || i == 0 && g.Pinned {
 		return move{}
 	}
-	m := move{&g.Replicas[i], n.raft, p.neighbors(g, from) - p.inZone(g, n.zone, from), p.replicas(from) - p.replicas(n.raft)}
+	m := move{&g.Replicas[i], n.ID, p.neighbors(g, from) - p.inZone(g, n.Zone, from), p.replicas(from) - p.replicas(n.ID)}
 	if m.spread < 0 || m.spread == 0 && m.balance < 2 {
 		return move{}
 	}
@@ -278,9 +293,9 @@ func (p *planner) bestMove(g *planGroup, i int) move {
 
 // moveLeader takes a preferred leadership from one node and gives one to a node that has at
 // least two fewer, through other nodes if they share no group. It reports whether it did.
-func (p *planner) moveLeader() bool {
-	for _, n := range p.nodes {
-		if count := p.leaders(n.raft, false); n.state == nodeUp && count >= 2 && p.passLeader(n.raft, count-2, map[string]bool{n.raft: true}) {
+func (p *Planner) moveLeader() bool {
+	for _, n := range p.Nodes {
+		if count := p.leaders(n.ID, false); n.State == Up && count >= 2 && p.passLeader(n.ID, count-2, map[string]bool{n.ID: true}) {
 			return true
 		}
 	}
@@ -289,14 +304,14 @@ func (p *planner) moveLeader() bool {
 
 // passLeader searches for a chain of groups from a node to one with at most limit
 // leaderships, and shifts each group's preference along it.
-func (p *planner) passLeader(from string, limit int, seen map[string]bool) bool {
+func (p *Planner) passLeader(from string, limit int, seen map[string]bool) bool {
 	for _, direct := range []bool{true, false} {
-		for _, g := range slices.Backward(p.groups) { // newer groups hold less data
+		for _, g := range slices.Backward(p.Groups) { // newer groups hold less data
 			if len(g.Replicas) == 0 || g.Replicas[0] != from || g.Pinned {
 				continue
 			}
 			for i, to := range g.Replicas {
-				if seen[to] || p.state(to) != nodeUp {
+				if seen[to] || p.state(to) != Up {
 					continue
 				}
 				if !direct {
