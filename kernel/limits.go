@@ -92,6 +92,9 @@ type DelayedRetry struct {
 	Returned, Failed bool
 	// The delay is Min times the number of failed deliveries, at least Min and at most Max.
 	Min, Max time.Duration
+	// Multiplier, unless it is 0, makes the delay Min at first and this many times longer after each
+	// further delivery, up to Max.
+	Multiplier int64
 }
 
 // Unlimited stands for the absence of a limit in Limits.

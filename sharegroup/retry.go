@@ -13,6 +13,9 @@ type RetryPolicy struct {
 	Returned, Failed bool
 	// The delay is Min times the failure count, at least Min and at most Max, in milliseconds.
 	Min, Max int64
+	// Multiplier, unless it is 0, makes the delay Min at first and this many times longer after each
+	// further delivery, up to Max. It counts deliveries, so that the delay also grows with Nack.
+	Multiplier int64
 }
 
 // Enabled reports whether any outcome is delayed.
@@ -22,8 +25,18 @@ func (p RetryPolicy) delays(how Outcome) bool {
 	return p.Failed && how == Fail || p.Returned && (how == Return || how == Nack)
 }
 
-func (p RetryPolicy) delay(failed uint16) int64 {
-	return max(p.Min, min(p.Min*int64(failed), p.Max))
+func (p RetryPolicy) delay(acquired, failed uint16) int64 {
+	if p.Multiplier == 0 {
+		return max(p.Min, min(p.Min*int64(failed), p.Max))
+	}
+	delay := p.Min
+	for n := acquired; n > 1 && p.Multiplier > 1; n-- {
+		if delay > p.Max/p.Multiplier {
+			return max(p.Min, p.Max)
+		}
+		delay *= p.Multiplier
+	}
+	return delay
 }
 
 // Retry is the replicated state of a delayed record. It stays until the record is settled.
@@ -52,7 +65,7 @@ func (g *Group) SetClock(now func() int64) { g.clock = now }
 // delay makes a record wait for its retry, and logs the time.
 func (w *Window) delay(offset int64, r waitingRecord) {
 	o := w.o
-	r.due = w.clock() + o.policy.Retry.delay(r.failed) + 1 // the clock rounds down
+	r.due = w.clock() + o.policy.Retry.delay(r.acquired, r.failed) + 1 // the clock rounds down
 	o.addWaiting(offset, r)
 	o.pending.Retries = append(o.pending.Retries, Retry{offset, r.due, r.level})
 	o.wrote = true

@@ -93,3 +93,18 @@ func TestOffsetMapMatchesMap(t *testing.T) {
 		}
 	}
 }
+
+func TestMultiplierMakesRetryDelayExponential(t *testing.T) {
+	for _, c := range []struct {
+		multiplier int64
+		deliveries uint16
+		want       int64
+	}{
+		{2, 0, 100}, {2, 1, 100}, {2, 2, 200}, {2, 4, 800}, {2, 5, 1000}, {3, 3, 900}, {1, 9, 100}, {2, 65535, 1000}, {1 << 62, 3, 1000},
+	} {
+		p := RetryPolicy{Min: 100, Max: 1000, Multiplier: c.multiplier}
+		if got := p.delay(c.deliveries, 0); got != c.want {
+			t.Errorf("delay after %d deliveries with multiplier %d = %d ms, want %d", c.deliveries, c.multiplier, got, c.want)
+		}
+	}
+}

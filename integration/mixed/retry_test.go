@@ -109,6 +109,13 @@ func TestDelayedRetry(t *testing.T) {
 		harness.Must(t, d.Reject(true))
 		awaitState(t, b, "grows", deliveryState{})
 	})
+	run("a multiplier makes the delay exponential", func(t *testing.T, ch *amqp.Channel) {
+		retryQueue(t, ch, "exponential", "all", 1, amqp.Table{"x-delayed-retry-multiplier": hour}, "m")
+		harness.Must(t, get(t, ch, "exponential").Nack(false, true))
+		harness.Must(t, get(t, ch, "exponential").Nack(false, true))
+		awaitState(t, b, "exponential", deliveryState{Messages: 1, Delayed: 1})
+		wantPull(t, ch, "exponential", "")
+	})
 	run("limits apply to delayed messages", func(t *testing.T, ch *amqp.Channel) {
 		harness.Declare(t, ch, deadQueue)
 		for name, limit := range map[string]int{"x-message-ttl": 1000, "x-max-length": 1, "x-max-length-bytes": 3} {

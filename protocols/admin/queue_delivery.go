@@ -14,9 +14,10 @@ type deliveryInfo struct {
 }
 
 type retryInfo struct {
-	Type string `json:"type"`
-	Min  int64  `json:"min"` // milliseconds
-	Max  int64  `json:"max"`
+	Type       string `json:"type"`
+	Min        int64  `json:"min"` // milliseconds
+	Max        int64  `json:"max"`
+	Multiplier int64  `json:"multiplier,omitempty"`
 }
 
 func (s *Server) describeDelivery(q *status.ShareGroup) (info deliveryInfo) {
@@ -27,7 +28,7 @@ func (s *Server) describeDelivery(q *status.ShareGroup) (info deliveryInfo) {
 	info.Paused = l.Paused
 	info.OrderBy = l.OrderBy
 	retry := func(kind string) *retryInfo {
-		return &retryInfo{kind, l.Retry.Min.Milliseconds(), l.Retry.Max.Milliseconds()}
+		return &retryInfo{kind, l.Retry.Min.Milliseconds(), l.Retry.Max.Milliseconds(), l.Retry.Multiplier}
 	}
 	switch {
 	case l.Retry.Returned && l.Retry.Failed:

@@ -60,6 +60,7 @@ var queueRules = []argumentRule{
 	{"x-delayed-retry-type", oneOf("invalid_delayed_retry_type", kernel.RetryTypes...), classicAndQuorum},
 	{"x-delayed-retry-min", checkNonNegative, classicAndQuorum},
 	{"x-delayed-retry-max", checkNonNegative, classicAndQuorum},
+	{"x-delayed-retry-multiplier", checkNonNegative, classicAndQuorum},
 	{"x-order-by", checkOrderBy, classicAndQuorum},
 	{argMaxAge, checkMaxAge, onlyStream},
 	{argDedupWindow, checkTTL, nil},

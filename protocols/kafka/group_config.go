@@ -32,10 +32,11 @@ const (
 
 // Group configs that Kafka lacks. They stand for queue arguments.
 const (
-	configRetryType = "share.delayed.retry.type"
-	configRetryMin  = "share.delayed.retry.min.ms"
-	configRetryMax  = "share.delayed.retry.max.ms"
-	configOrderBy   = "share.order.by"
+	configRetryType       = "share.delayed.retry.type"
+	configRetryMin        = "share.delayed.retry.min.ms"
+	configRetryMax        = "share.delayed.retry.max.ms"
+	configRetryMultiplier = "share.delayed.retry.multiplier"
+	configOrderBy         = "share.order.by"
 )
 
 // groupConfigDef defines one group config.
@@ -67,6 +68,7 @@ var groupConfigDefs = []groupConfigDef{
 	choiceConfig(configRetryType, kmsg.ConfigTypeString, kernel.RetryTypes...),
 	intConfig(configRetryMin, 1000, 1, math.MaxInt32),
 	intConfig(configRetryMax, 0, 0, math.MaxInt32),
+	intConfig(configRetryMultiplier, 0, 0, math.MaxInt32),
 	{configOrderBy, kernel.OrderByNone, kmsg.ConfigTypeString, func(value string) string {
 		if !kernel.ValidOrderBy(value) {
 			return "key, header:NAME or none"
@@ -177,6 +179,7 @@ func (g groupConfig) arguments() (list []kernel.Argument) {
 	}
 	add(configRetryMax, "x-delayed-retry-max", int64(g.number(configRetryMax)))
 	add(configRetryMin, "x-delayed-retry-min", int64(g.number(configRetryMin)))
+	add(configRetryMultiplier, "x-delayed-retry-multiplier", int64(g.number(configRetryMultiplier)))
 	add(configRetryType, "x-delayed-retry-type", strings.ToLower(g[configRetryType]))
 	add(configOrderBy, "x-order-by", g[configOrderBy])
 	return list

@@ -48,7 +48,7 @@ var comparedArguments = []string{
 	"x-delivery-limit", "x-max-age", "x-stream-max-segment-size-bytes", "x-initial-cluster-size",
 	"x-queue-leader-locator", "x-queue-master-locator",
 	"x-deduplication-window", "x-retention", "x-retention-bytes", "x-start-offset",
-	"x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-order-by",
+	"x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-retry-multiplier", "x-order-by",
 }
 
 // maxArgumentBytes limits the encoded arguments of a queue or exchange, which every node

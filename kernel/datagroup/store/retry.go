@@ -14,7 +14,7 @@ import (
 const retryBudget = 4096
 
 func retryPolicy(r kernel.DelayedRetry) sharegroup.RetryPolicy {
-	return sharegroup.RetryPolicy{Returned: r.Returned, Failed: r.Failed, Min: r.Min.Milliseconds(), Max: r.Max.Milliseconds()}
+	return sharegroup.RetryPolicy{Returned: r.Returned, Failed: r.Failed, Min: r.Min.Milliseconds(), Max: r.Max.Milliseconds(), Multiplier: r.Multiplier}
 }
 
 // mayDelay reports whether the group can have delayed records. They remain after their policy is removed.

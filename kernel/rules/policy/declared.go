@@ -52,6 +52,8 @@ func limitNumber(l *kernel.Limits, name string, v int64) {
 		l.Retry.Min = Milliseconds(v)
 	case RetryMax:
 		l.Retry.Max = Milliseconds(v)
+	case RetryMultiplier:
+		l.Retry.Multiplier = v
 	case "max-priority":
 		l.MaxPriority = uint8(min(max(v, 0), math.MaxUint8))
 	case MaxLength:

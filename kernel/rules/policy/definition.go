@@ -26,6 +26,7 @@ const (
 	RetryType          = "delayed-retry-type"
 	RetryMin           = "delayed-retry-min" // milliseconds
 	RetryMax           = "delayed-retry-max" // milliseconds
+	RetryMultiplier    = "delayed-retry-multiplier"
 	OrderBy            = "order-by"
 	AlternateExchange  = "alternate-exchange"
 	RetentionAge       = "retention-age"        // milliseconds
@@ -52,6 +53,7 @@ var settings = map[string]setting{
 	RetryType:          {retryType, true},
 	RetryMin:           {natural, true},
 	RetryMax:           {natural, true},
+	RetryMultiplier:    {natural, true},
 	OrderBy:            {orderBy, false},
 	DeadLetterExchange: {text, false},
 	DeadLetterKey:      {text, false},

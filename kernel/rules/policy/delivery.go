@@ -7,7 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-const defaultRetryMin = time.Second
+const (
+	defaultRetryMin = time.Second
+	defaultRetryMax = time.Hour // with a multiplier
+)
 
 func retryType(v any) string {
 	if s, _ := v.(string); slices.Contains(kernel.RetryTypes, s) {
@@ -34,7 +37,8 @@ func deliveryText(l *kernel.Limits, name, v string) {
 	}
 }
 
-// withDefaults completes the merged settings of delayed retry. Without a maximum, the delay is fixed.
+// withDefaults completes the merged settings of delayed retry. Without a maximum or a multiplier,
+// the delay is fixed.
 func withDefaults(r kernel.DelayedRetry) kernel.DelayedRetry {
 	if !r.Returned && !r.Failed {
 		return kernel.DelayedRetry{}
@@ -44,6 +48,9 @@ func withDefaults(r kernel.DelayedRetry) kernel.DelayedRetry {
 	}
 	if r.Max == 0 {
 		r.Max = r.Min
+		if r.Multiplier > 1 {
+			r.Max = max(r.Min, defaultRetryMax)
+		}
 	}
 	r.Min = min(r.Min, r.Max)
 	return r

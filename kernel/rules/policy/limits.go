@@ -64,6 +64,10 @@ func number(l *kernel.Limits, name string, v int64, declared bool) {
 		if delay := Milliseconds(v); !declared || delay < l.Retry.Max {
 			l.Retry.Max = delay
 		}
+	case RetryMultiplier:
+		if !declared || v < l.Retry.Multiplier {
+			l.Retry.Multiplier = v
+		}
 	case MaxLength:
 		l.MaxLength = smaller(l.MaxLength, v)
 	case MaxLengthBytes:

@@ -91,6 +91,7 @@ func (p *Limits) Set(l *kernel.Limits) *Limits {
 		RetryFailed:        l.Retry.Failed,
 		RetryMin:           int64(l.Retry.Min),
 		RetryMax:           int64(l.Retry.Max),
+		RetryMultiplier:    l.Retry.Multiplier,
 		OrderBy:            append(p.OrderBy[:0], l.OrderBy...),
 		Paused:             l.Paused,
 	}
@@ -122,7 +123,7 @@ func (p *Limits) Kernel() *kernel.Limits {
 		Stream:             p.Stream,
 		SingleActive:       p.SingleActive,
 		ConsumerTimeout:    time.Duration(p.ConsumerTimeout),
-		Retry:              kernel.DelayedRetry{Returned: p.RetryReturned, Failed: p.RetryFailed, Min: time.Duration(p.RetryMin), Max: time.Duration(p.RetryMax)},
+		Retry:              kernel.DelayedRetry{Returned: p.RetryReturned, Failed: p.RetryFailed, Min: time.Duration(p.RetryMin), Max: time.Duration(p.RetryMax), Multiplier: p.RetryMultiplier},
 		OrderBy:            string(p.OrderBy),
 		Paused:             p.Paused,
 	}

@@ -231,6 +231,7 @@ type Limits struct {
 	RetryMax           int64                  `protobuf:"varint,21,opt,name=retry_max,json=retryMax,proto3" json:"retry_max,omitempty"`
 	OrderBy            []byte                 `protobuf:"bytes,22,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
 	Paused             bool                   `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`
+	RetryMultiplier    int64                  `protobuf:"varint,24,opt,name=retry_multiplier,json=retryMultiplier,proto3" json:"retry_multiplier,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -424,6 +425,13 @@ func (x *Limits) GetPaused() bool {
 		return x.Paused
 	}
 	return false
+}
+
+func (x *Limits) GetRetryMultiplier() int64 {
+	if x != nil {
+		return x.RetryMultiplier
+	}
+	return 0
 }
 
 // PartitionSpec describes a partition.
@@ -2138,7 +2146,7 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\rtombstone_age\x18\x04 \x01(\x03R\ftombstoneAge\x12\x1b\n" +
 	"\tflush_age\x18\x05 \x01(\x03R\bflushAge\x12\x1f\n" +
 	"\vflush_bytes\x18\x06 \x01(\x03R\n" +
-	"flushBytes\"\xa7\x06\n" +
+	"flushBytes\"\xd2\x06\n" +
 	"\x06Limits\x12\x1f\n" +
 	"\vmessage_ttl\x18\x01 \x01(\x12R\n" +
 	"messageTtl\x12\x18\n" +
@@ -2166,7 +2174,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\tretry_min\x18\x14 \x01(\x03R\bretryMin\x12\x1b\n" +
 	"\tretry_max\x18\x15 \x01(\x03R\bretryMax\x12\x19\n" +
 	"\border_by\x18\x16 \x01(\fR\aorderBy\x12\x16\n" +
-	"\x06paused\x18\x17 \x01(\bR\x06pausedB\x12\n" +
+	"\x06paused\x18\x17 \x01(\bR\x06paused\x12)\n" +
+	"\x10retry_multiplier\x18\x18 \x01(\x03R\x0fretryMultiplierB\x12\n" +
 	"\x10_dead_letter_key\"]\n" +
 	"\rPartitionSpec\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x126\n" +

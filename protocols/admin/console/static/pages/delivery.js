@@ -7,7 +7,8 @@ import { count } from "../format.js";
 const retried = { all: "Returned and failed messages", returned: "Returned messages", failed: "Failed messages" };
 
 const orderedBy = ({ order_by }) => (order_by === "key" ? "key" : `header ${order_by.slice("header:".length)}`);
-const retryDelay = ({ min, max }) => (min === max ? `${count(min)} ms` : `${count(min)} to ${count(max)} ms`);
+const retryDelay = ({ min, max, multiplier }) =>
+  min === max || multiplier === 1 ? `${count(min)} ms` : `${count(min)} to ${count(max)} ms${multiplier ? `, multiplied by ${multiplier}` : ""}`;
 
 function togglePause({ vhost, name, paused }) {
   openForm({
