@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime/pprof"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
@@ -23,9 +26,9 @@ type ConfigError struct{ Err error }
 func (e ConfigError) Error() string { return e.Err.Error() }
 func (e ConfigError) Unwrap() error { return e.Err }
 
-// storageStopTimeout is how long storage may take to close after clients have
-// disconnected.
-const storageStopTimeout = 3 * time.Second
+// storageStopTimeout is how long storage may take to close after clients have disconnected. With
+// the default node.drain_timeout, the process ends before Kubernetes or systemd kills it.
+const storageStopTimeout = 30 * time.Second
 
 // Run runs a node until it receives SIGINT or SIGTERM, or fails. SIGHUP reloads the TLS
 // certificates and the keys of issuers, and reopens the audit file.
@@ -67,9 +70,7 @@ func Run(loaded *config.Loaded) error {
 		}
 	}
 	stop() // after a failure, the first signal kills the process
-	ctx, cancel := context.WithTimeout(context.Background(), c.Node.DrainTimeout+storageStopTimeout)
-	defer cancel()
-	if err := errors.Join(failure, n.close(ctx)); err != nil {
+	if err := errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, n.close, log)); err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))
 		if n.broker.Node.Refused() != nil {
 			return ConfigError{stopped} // same exit code as a rejection at startup
@@ -78,6 +79,24 @@ func Run(loaded *config.Loaded) error {
 	}
 	log.Info().Msg("stopped")
 	return nil
+}
+
+// closeWithin returns the result of stop, or an error once limit has passed. The process must then
+// exit, which is as safe as a crash.
+func closeWithin(limit time.Duration, stop func(context.Context) error, log zerolog.Logger) error {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- stop(ctx) }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+	}
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1) // a Builder does not fail
+	log.Error().Str("goroutines", stacks.String()).Msg("failed to stop in time; exiting now, and the next start replays the log")
+	return fmt.Errorf("shutdown took longer than %v", limit)
 }
 
 // oneLine joins the lines of err, because the exit message is a single line.

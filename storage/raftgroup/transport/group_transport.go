@@ -54,8 +54,8 @@ func splitTarget(addr raft.ServerAddress) (id, at string) {
 // AppendEntriesPipeline implements raft.Transport.
 func (s *groupTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
 	p, err := s.NetworkTransport.AppendEntriesPipeline(id, s.target(id, addr))
-	if err != nil || s.observer == nil {
-		return p, err
+	if err != nil {
+		return nil, err
 	}
 	return newObservedPipeline(p, func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) { s.appended(id, req, resp) }), nil
 }
@@ -100,7 +100,9 @@ func (s *groupTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, r
 	return s.NetworkTransport.TimeoutNow(id, s.target(id, addr), req, resp)
 }
 
-// observedPipeline inspects responses before Raft receives them.
+// observedPipeline inspects responses before Raft receives them, and ends after the first that is
+// not a success. Raft reads none after that one, but may go on sending, and a send blocks until
+// earlier responses have been read (hashicorp/raft issue 612).
 type observedPipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -119,12 +121,18 @@ func (w *observedPipeline) pass(look func(*raft.AppendEntriesRequest, *raft.Appe
 	for {
 		select {
 		case f := <-w.AppendPipeline.Consumer():
-			if f.Error() == nil {
+			answered := f.Error() == nil
+			if answered {
 				look(f.Request(), f.Response())
 			}
+			last := !answered || !f.Response().Success || f.Response().Term > f.Request().Term
 			select {
 			case w.out <- f:
 			case <-w.stop:
+				return
+			}
+			if last {
+				_ = w.AppendPipeline.Close() // fails the sends; Raft then calls Close
 				return
 			}
 		case <-w.stop:
