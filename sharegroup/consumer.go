@@ -39,7 +39,7 @@ type Options struct {
 	// Group.BeginFetch.
 	Batch bool
 	// Unthrottled exempts a consumer that cannot fail a delivery from the batch limits of
-	// records that have failed often. Auto and Pull imply it.
+	// records that have failed often. Auto implies it.
 	Unthrottled bool
 	// Connection, unless it is 0, identifies consumers that die together. Those batch limits
 	// apply to the sum of their records.
@@ -86,7 +86,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
 		wasActive: opt.WasActive && g.policy.DeferElection, joined: 1<<63 | g.joins, batch: opt.Batch,
-		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto || opt.Pull, fetchLimit: unlimited},
+		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
 	}
 	if opt.Since > 0 {
 		m.joined = uint64(opt.Since)

@@ -66,7 +66,6 @@ func (w *Window) Expire(now int64) (n int) {
 		n++
 		p, i := o.dir.find(m.offset), int(m.offset&pageMask)
 		o.unhold(p, 1<<i, o.lookup(p.slots[i].member))
-		p.released &^= 1 << i
 		w.requeue(p, i, Fail)
 		o.drain(p)
 	}

@@ -18,7 +18,7 @@ type drainWait struct {
 	refused bool  // the last Pump withheld the record from a consumer with credit
 	over    bool  // later records overtake it
 
-	overtaking bool            // Pump is in its second pass
+	overtaking bool            // Pump or Acquire is in its second pass
 	skipped    []skippedRecord // unavailable until that pass ends
 }
 
@@ -51,8 +51,8 @@ func (d *drainWait) withhold(w *Window, offset, now int64) (skipped bool) {
 	return false
 }
 
-// drainTimedOut updates the wait after the first pass of Pump, and reports whether later records
-// are to overtake the waiting one.
+// drainTimedOut updates the wait after the first pass of Pump or Acquire, and reports whether later
+// records are to overtake the waiting one.
 func (g *Group) drainTimedOut(now int64) bool {
 	d := &g.throttle.drain
 	if d.window == nil {
@@ -74,14 +74,12 @@ func (g *Group) drainTimedOut(now int64) bool {
 	return d.over && d.refused
 }
 
-// overtake is the second pass of Pump, which skips the suspect records that consumers may not take.
-func (g *Group) overtake(now int64, budget int) (more bool) {
+// overtake calls assign a second time, and skips the suspect records that consumers may not take.
+func (g *Group) overtake(assign func()) {
 	d := &g.throttle.drain
-	g.resumePaused()
 	d.overtaking = true
-	g.assign(now, budget)
+	assign()
 	d.overtaking = false
-	more = g.hasTaker() && len(g.ready) > 0
 	for _, r := range d.skipped {
 		r.restore()
 	}
@@ -90,7 +88,6 @@ func (g *Group) overtake(now int64, budget int) (more bool) {
 		copy(g.ready[1:i+1], g.ready[:i])
 		g.ready[0] = d.window
 	}
-	return more
 }
 
 // skip makes the head record unavailable until it is restored.
@@ -115,7 +112,6 @@ func (r skippedRecord) restore() {
 	i := int(r.offset & pageMask)
 	p.slots[i] = r.slot
 	p.levels[i] = r.level
-	p.released &^= 1 << i
 	o.addRequeued(p, i)
 	r.window.wake()
 }

@@ -25,13 +25,12 @@ type slot struct {
 // while its bit is in held or back; it is never in both. Pages hold no pointers,
 // so the garbage collector passes them by.
 type page struct {
-	base     int64
-	held     uint32          // acquired by a consumer
-	back     uint32          // requeued, available again
-	released uint32          // every failure was a Fail by a consumer; see throttle
-	queued   bool            // base is in inFlight.backs
-	levels   [pageSize]uint8 // priority levels
-	slots    [pageSize]slot
+	base   int64
+	held   uint32          // acquired by a consumer
+	back   uint32          // requeued, available again
+	queued bool            // base is in inFlight.backs
+	levels [pageSize]uint8 // priority levels
+	slots  [pageSize]slot
 }
 
 // pages recycles pages between windows: an idle window keeps none.
@@ -115,7 +114,6 @@ func (d *pageDir) ensure(offset int64) *page {
 	p.held = 0
 	p.back = 0
 	p.queued = false
-	p.released = 0
 	clear(p.levels[:])
 	if len(d.buf) == cap(d.buf) && d.head > len(d.buf)/2 {
 		n := copy(d.buf, d.live())

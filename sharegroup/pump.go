@@ -27,7 +27,11 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	}
 	budget = g.assign(now, budget)
 	if g.drainTimedOut(now) && budget > 0 {
-		more = g.overtake(now, budget)
+		g.overtake(func() {
+			g.resumePaused()
+			g.assign(now, budget)
+			more = g.hasTaker() && len(g.ready) > 0
+		})
 		return g.outs, more
 	}
 	return g.outs, g.hasTaker() && len(g.ready) > 0
@@ -191,7 +195,8 @@ func (g *Group) rotate(w *Window) {
 
 // Acquire hands out up to n records to a consumer at once, whatever its credit
 // and whose turn it is, and takes nothing off its credit. The partitions follow
-// each other. The result is valid until the next Pump or Acquire.
+// each other. The batch limits of records that have failed often apply, so it may return nothing
+// although records are available. The result is valid until the next Pump or Acquire.
 func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	g.begin()
 	m := g.byID[id]
@@ -204,17 +209,29 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	if len(g.ready) == 0 {
 		g.await(n)
 	}
-	got := 0
-	for tries := len(g.ready); tries > 0 && got < n; tries-- {
-		w := g.ready[0]
-		w.o.acquisition++
-		got += g.give(w, m, n-got, now)
-		g.rotate(w)
+	if g.pull(m, n, now) && len(g.outs) == 0 && g.drainTimedOut(now) {
+		g.overtake(func() { g.pull(m, n, now) })
 	}
 	if len(g.outs) == 0 {
 		return nil, nil
 	}
 	return g.outs[0].Runs, nil
+}
+
+// pull gives a consumer up to n records from the ready windows in turn. full reports that the
+// throttle withheld one, whose window then stays first.
+func (g *Group) pull(m *consumer, n int, now int64) (full bool) {
+	for tries := len(g.ready); tries > 0 && n > 0; tries-- {
+		w := g.ready[0]
+		w.o.acquisition++
+		got, full := g.giveThrottled(w, m, n, now)
+		if full {
+			return true
+		}
+		n -= got
+		g.rotate(w)
+	}
+	return false
 }
 
 // await reports demand for n more records to blocked windows, so that one commit serves

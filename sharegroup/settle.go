@@ -173,9 +173,6 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			if a.Outcome == Cancel {
 				p.slots[i].acquired--
 			}
-			if a.Outcome.fails() && p.slots[i].failed == 0 {
-				p.released |= 1 << i
-			}
 			w.requeue(p, i, a.Outcome)
 		}
 	}
@@ -316,7 +313,6 @@ func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 			how := Release
 			if counted {
 				how = Fail
-				p.released &^= 1 << i
 			}
 			w.requeue(p, i, how)
 			o.drain(p)

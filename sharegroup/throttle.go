@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// A record that crashes its consumer fails every record that the consumer holds. So that only
-// that record reaches the delivery limit, records that have failed often are delivered in ever
-// smaller batches, and the last attempt is made alone (KAFKA-17541).
+// A record that crashes its consumer fails every record that the consumer holds, whether the client
+// dies or returns them as it closes. So that only that record reaches the delivery limit, records that
+// have failed often, for whatever cause, are delivered in ever smaller batches, and the last attempt
+// is made alone (KAFKA-17541).
 
 const (
 	unlimited = math.MaxInt
@@ -29,8 +30,8 @@ func (l Limit) batchLimit(failed uint16) int {
 
 // throttle limits the deliveries of a group's records that have failed often.
 //
-// A record is suspect if a consumer left or lost its lock while it held the record. A client
-// that holds a suspect record holds no more records than that record's batch limit.
+// A record is suspect if it has a batch limit. A client that holds a suspect record holds no more
+// records than that limit.
 //
 // For a consumer with Options.Batch, the batch limit of any record limits the size of the fetch
 // instead, as in Kafka. Such a client may send its acks only after the next fetch has returned,
@@ -85,7 +86,7 @@ func (g *Group) BeginFetch(id ConsumerID) {
 // withheld an available record.
 func (g *Group) giveThrottled(w *Window, m *consumer, n int, now int64) (got int, full bool) {
 	t := &m.throttle
-	if t.exempt || !g.policy.Limit.Enabled {
+	if t.exempt || !g.policy.Limit.Enabled || !w.HasAvailable() { // give also notes a wait for the delivery mark
 		return g.give(w, m, n, now), false
 	}
 	for got < n && w.HasAvailable() {
@@ -208,18 +209,14 @@ func (w *Window) hasFailedRecords() bool {
 
 // limits returns an available record with its limit on the records that the client holds,
 // and its limit on the size of a fetch.
-//
-// The log has the number of failures but not their cause, so a record that failed under an
-// earlier leader is suspect.
 func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
-	failed, released := w.failed[offset], false
+	failed := w.failed[offset]
 	if p, i := w.o.dir.find(offset), offset&pageMask; p != nil && p.back&(1<<i) != 0 {
 		failed = p.slots[i].failed
-		released = p.released&(1<<i) != 0
 	}
 	limit := w.o.policy.Limit.batchLimit(failed)
 	next = suspect{window: w, offset: offset, limit: limit}
-	if released || batch && limit > 1 {
+	if batch && limit > 1 {
 		next.limit = unlimited
 	}
 	if !batch {

@@ -63,7 +63,7 @@ func TestBatchLimitHalvesWithEachFailure(t *testing.T) {
 func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 	const end, poison = 200, 100
 	for _, limit := range []uint32{1, 2, 4, 20} {
-		for _, variant := range []string{"push", "fetch", "failover", "priorities"} {
+		for _, variant := range []string{"push", "fetch", "pull", "reject", "failover", "priorities"} {
 			t.Run(fmt.Sprint(variant, limit), func(t *testing.T) {
 				policy := deliveryLimit(limit)
 				if variant == "priorities" {
@@ -84,14 +84,26 @@ func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 					if workers > int(limit)+1 {
 						t.Fatalf("%d records are left after %d workers, want none", g.Ready(), workers)
 					}
-					id := join(t, g, Options{Batch: variant == "fetch"}, 10*end)
+					id := join(t, g, Options{Batch: variant == "fetch", Pull: variant == "pull"}, 10*end)
 					for {
 						var held []Run
 						for range 2 { // a client that fetches ahead
 							g.BeginFetch(id)
 							held = append(held, pumped(g)...)
 						}
+						for variant == "pull" {
+							runs, _ := g.Acquire(id, 1, 0)
+							if len(runs) == 0 {
+								break
+							}
+							held = append(held, runs...)
+						}
 						if len(held) == 0 || slices.ContainsFunc(held, isPoison) {
+							for _, r := range held {
+								if variant == "reject" { // as pika does when it closes
+									mustSettle(t, windows[r.Partition], id, r.First, r.Last, Fail)
+								}
+							}
 							break
 						}
 						for _, r := range held {
@@ -112,19 +124,38 @@ func TestOnlyPoisonRecordReachesDeliveryLimit(t *testing.T) {
 	}
 }
 
-func TestReleasedRecordsLimitOnlyFetches(t *testing.T) {
-	g, w := newGroup(t, deliveryLimit(1), 5)
-	a := join(t, g, Options{}, 3)
-	wantPump(t, g, 100, false, "0 1 2 ")
-	mustSettle(t, w, a, 0, 2, Fail)
-	b := join(t, g, Options{}, 3)
-	wantPump(t, g, 100, false, "0r 1r 2r ")
-	mustSettle(t, w, b, 1, 2, Release)
+func TestLastAttemptIsAloneInItsFetch(t *testing.T) {
+	g, w := newGroup(t, deliveryLimit(1), 4)
+	a := join(t, g, Options{}, 2)
+	wantPump(t, g, 100, false, "0 1 ")
+	mustSettle(t, w, a, 0, 1, Return)
 	fetcher := join(t, g, Options{Batch: true}, 10)
-	for _, want := range []string{"1r ", "2r ", "3 4 "} {
+	for offset, want := range []string{"0r ", "1r ", "2 3 "} {
 		g.BeginFetch(fetcher)
 		wantPump(t, g, 100, false, want)
+		mustSettle(t, w, fetcher, int64(offset), int64(offset), Accept)
 	}
+}
+
+func TestPullOvertakesLastAttemptIfItsClientSettlesNothing(t *testing.T) {
+	g, w := newGroup(t, deliveryLimit(1), 3)
+	id := join(t, g, Options{Pull: true}, 0)
+	pull := func(now, want int64) {
+		t.Helper()
+		got := int64(-1)
+		if runs, _ := g.Acquire(id, 1, now); len(runs) > 0 {
+			got = runs[0].First
+		}
+		if got != want {
+			t.Fatalf("pull at %d ns got the offset %d, want %d", now, got, want)
+		}
+	}
+	pull(0, 0)
+	abandon(t, g, 1)
+	pull(0, -1)
+	pull(maxDrainWait, 2)
+	mustSettle(t, w, id, 0, 2, Accept)
+	pull(maxDrainWait, 1)
 }
 
 func TestLastAttemptWaitsForEmptyConsumer(t *testing.T) {

@@ -20,14 +20,13 @@ type waitingRecord struct {
 	acquired uint16
 	failed   uint16
 	level    uint8
-	released bool // see page.released
 }
 
 // forKey returns the number of records that wait for their keys.
 func (s *waitingSet) forKey() int64 { return int64(s.len) - s.delayed }
 
 func (p *page) history(i int) waitingRecord {
-	return waitingRecord{acquired: p.slots[i].acquired, failed: p.slots[i].failed, level: p.levels[i], released: p.released&(1<<i) != 0}
+	return waitingRecord{acquired: p.slots[i].acquired, failed: p.slots[i].failed, level: p.levels[i]}
 }
 
 // addWaiting adds a record that has no slot.
@@ -96,10 +95,6 @@ func (o *inFlight) requeueFrom(offset int64, r waitingRecord) {
 	i := int(offset & pageMask)
 	p.slots[i] = slot{acquired: r.acquired, failed: r.failed}
 	p.levels[i] = r.level
-	p.released &^= 1 << i
-	if r.released {
-		p.released |= 1 << i
-	}
 	o.addRequeued(p, i)
 }
 

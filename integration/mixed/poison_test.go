@@ -144,3 +144,54 @@ func TestWaitingLastAttemptDoesNotStallQueue(t *testing.T) {
 	scheduled.ack()
 	receive(busy, "suspect").ack()
 }
+
+// Each worker takes all that it may have, fails on the first message, and rejects the others as it
+// closes, like pika after an exception. The default delivery limit is 20.
+func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
+	const backlog = 100
+	for _, method := range []string{"basic.consume", "basic.get"} {
+		t.Run(method, func(t *testing.T) {
+			t.Parallel()
+			b := harness.Start(t)
+			conn, ch := b.DialAMQP(t)
+			_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{
+				"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead",
+			})
+			harness.Must(t, err)
+			harness.Declare(t, ch, "dead")
+			harness.Must(t, ch.Confirm(false))
+			for i := range backlog {
+				harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
+			}
+			for failures := range 21 {
+				harness.Wait(t, harness.Timeout, "the backlog is requeued", func() bool { return ready(t, ch, "work") == backlog })
+				worker, err := conn.Channel()
+				harness.Must(t, err)
+				next := func() amqp.Delivery { return get(t, worker, "work") }
+				if method == "basic.consume" {
+					deliveries, err := worker.Consume("work", "worker", false, false, false, false, nil)
+					harness.Must(t, err)
+					next = func() amqp.Delivery { return harness.Receive(t, deliveries) }
+				}
+				var held []amqp.Delivery
+				for range min(backlog, 1<<(20-failures)) {
+					held = append(held, next())
+				}
+				harness.Must(t, worker.Cancel("worker", false))
+				if d, ok, err := worker.Get("work", false); ok || err != nil {
+					t.Fatalf("after %d failures the worker got %q, %v beyond %d messages; want nothing", failures, d.Body, err, len(held))
+				}
+				for _, d := range held[1:] {
+					harness.Must(t, d.Reject(true))
+				}
+				harness.Must(t, worker.Close())
+			}
+			if d := get(t, ch, "dead"); string(d.Body) != "0" || d.MessageCount != 0 {
+				t.Errorf("got dead letter %s and %d more, want only 0", d.Body, d.MessageCount)
+			}
+			if got := ready(t, ch, "work"); got != backlog-1 {
+				t.Errorf("%d messages are ready, want %d", got, backlog-1)
+			}
+		})
+	}
+}

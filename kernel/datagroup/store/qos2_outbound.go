@@ -192,7 +192,7 @@ func (s *shard) sessionHolder(sh *shareGroup, session string) sharegroup.Consume
 	if id, ok := sh.sessionHolders[session]; ok {
 		return id
 	}
-	id, err := sh.group.Join(sharegroup.Options{Pull: true, Timeout: kernel.Unlimited})
+	id, err := sh.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited})
 	if err != nil {
 		return 0 // unreachable: a pull consumer can always join
 	}
