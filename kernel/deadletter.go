@@ -58,6 +58,9 @@ type Death struct {
 	Expiration string `json:"original-expiration,omitempty"`
 	// Truncated reports that older entries were dropped.
 	Truncated bool `json:"cut,omitempty"`
+	// Moved reports that a move, a shovel or a route has published the record since this and all
+	// older entries were made.
+	Moved bool `json:"moved,omitempty"`
 }
 
 // MaxDeaths and MaxDeathBytes bound the x-death history. The oldest entries are dropped
@@ -89,15 +92,17 @@ func ReadDeaths(value []byte) []Death {
 // same queue and reason if there is one.
 func AddDeath(list []Death, d Death) []Death {
 	d.Count = 1
-	cut := false
+	cut, moved := false, false
 	out := make([]Death, 1, len(list)+1)
 	for _, old := range list {
 		cut, old.Truncated = cut || old.Truncated, false
 		if old.Queue == d.Queue && old.Reason == d.Reason {
+			moved, old.Moved = old.Moved, false // the next entry takes over the mark
 			old.Count++
 			d = old
 			continue
 		}
+		old.Moved, moved = old.Moved || moved, false
 		out = append(out, old)
 	}
 	out[0] = d
@@ -114,11 +119,11 @@ func AddDeath(list []Death, d Death) []Death {
 }
 
 // DeathCycle reports whether routing to queue would form a dead-letter cycle: the record
-// came from there and no consumer has rejected it since. A truncated history that might
-// hide a cycle counts as one.
+// came from there, and has been neither rejected by a consumer nor moved since. A truncated
+// history that might hide a cycle counts as one.
 func DeathCycle(list []Death, queue string) bool {
 	for _, d := range list {
-		if d.Reason == DiedRejected {
+		if d.Reason == DiedRejected || d.Moved {
 			return false
 		}
 		if d.Queue == queue || d.Truncated {

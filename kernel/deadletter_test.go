@@ -45,3 +45,17 @@ func TestDeathsAreBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestMoveEndsACycle(t *testing.T) {
+	list := AddDeath(AddDeath(nil, Death{Queue: "a", Reason: DiedExpired}), Death{Queue: "b", Reason: DiedExpired})
+	list[0].Moved = true
+	list = AddDeath(list, Death{Queue: "b", Reason: DiedExpired})
+	for queue, want := range map[string]bool{"a": false, "b": true} {
+		if got := DeathCycle(list, queue); got != want {
+			t.Errorf("cycle with %s after a move to b and an expiry there: got %t, want %t", queue, got, want)
+		}
+	}
+	if list = AddDeath(list, Death{Queue: "a", Reason: DiedExpired}); !DeathCycle(list, "b") {
+		t.Errorf("cycle with b after another round: got none in %+v, want one", list)
+	}
+}

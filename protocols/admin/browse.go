@@ -112,7 +112,7 @@ func browsePositions(q url.Values, partitions int32, count int) (map[int32]kerne
 	from := kernel.Position{Kind: kernel.AtLast, Value: int64(count)}
 	if text := cmp.Or(q.Get("from"), "last"); text != "last" {
 		var err error
-		if from, err = (&rewindBody{To: text}).position(); err != nil {
+		if from, err = (&rewindBody{To: textOrNumber(text)}).position(); err != nil {
 			return nil, badRequest("from must be last, start, end, an offset or an RFC 3339 time")
 		}
 	}

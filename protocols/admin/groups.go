@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"time"
@@ -131,26 +132,38 @@ func getKafkaGroup(c *call) error {
 
 // rewindBody holds a group's new position: "start", "end", an offset or an RFC 3339 time.
 type rewindBody struct {
-	To string `json:"to"`
+	To textOrNumber `json:"to"`
 	// Kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
 	Kind string `json:"kind"`
 	// Topic does the same, and moves the group in this topic only.
 	Topic string `json:"topic"`
 }
 
+// textOrNumber is a JSON string, or the text of a JSON number.
+type textOrNumber string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *textOrNumber) UnmarshalJSON(b []byte) error {
+	if b[0] == '"' {
+		return json.Unmarshal(b, (*string)(t))
+	}
+	return json.Unmarshal(b, (*json.Number)(t))
+}
+
 func (b *rewindBody) position() (p kernel.Position, err error) {
-	switch b.To {
+	to := string(b.To)
+	switch to {
 	case "start", "earliest", "first":
 		return kernel.Position{Kind: kernel.AtStart}, nil
 	case "end", "latest", "next":
 		return kernel.Position{Kind: kernel.AtEnd}, nil
 	}
-	if n, err := strconv.ParseInt(b.To, 10, 64); err == nil {
+	if n, err := strconv.ParseInt(to, 10, 64); err == nil {
 		return kernel.Position{Kind: kernel.AtOffset, Value: n}, nil
 	}
-	at, err := time.Parse(time.RFC3339, b.To)
+	at, err := time.Parse(time.RFC3339, to)
 	if err != nil {
-		return p, kernel.Errorf(kernel.CodeInvalid, "to", b.To, "expected start, end, an offset or a time such as 2026-01-31T12:00:00Z")
+		return p, kernel.Errorf(kernel.CodeInvalid, "to", to, "expected start, end, an offset or a time such as 2026-01-31T12:00:00Z")
 	}
 	return kernel.Position{Kind: kernel.AtTime, Value: at.UnixMilli()}, nil
 }
@@ -166,7 +179,7 @@ func rewindGroup(c *call) error {
 	if err != nil {
 		return err
 	}
-	auditOf(c.r).add(fields{"to": body.To})
+	auditOf(c.r).add(fields{"to": string(body.To)})
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		vhost, name := c.args[0], c.args[1]
 		isKafka := body.Kind == "kafka" || body.Topic != ""

@@ -201,7 +201,7 @@ func (x *SyncRequest) GetRevision() uint64 {
 type CountRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Touch         bool                   `protobuf:"varint,2,opt,name=touch,proto3" json:"touch,omitempty"` // restart the countdown of x-expires, unless it is a quorum queue
+	Touch         bool                   `protobuf:"varint,2,opt,name=touch,proto3" json:"touch,omitempty"` // restart the countdown of x-expires
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -68,6 +68,7 @@ type Host struct {
 	forwarder     Forwarder // may be nil
 	onPut         []func(kernel.Location, []kernel.KV) error
 	onIdle        func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error
+	usedAs        func(kernel.ShareGroupAddress) Use // may be nil
 
 	mu       sync.Mutex // acquired before Leader.mu
 	leaders  map[kernel.Location]*Leader
@@ -104,6 +105,9 @@ func (h *Host) OnDeadLetters(fn func(*store.DeadLetterBatch)) { h.onDeadLetters 
 
 // OnPut adds a check of the Puts of an append. Its error rejects the append. fn must not block.
 func (h *Host) OnPut(fn func(kernel.Location, []kernel.KV) error) { h.onPut = append(h.onPut, fn) }
+
+// OnUse sets the hook that tells how the broker itself uses a queue. fn must not block.
+func (h *Host) OnUse(fn func(kernel.ShareGroupAddress) Use) { h.usedAs = fn }
 
 // OnIdle sets the hook that deletes a share group from the catalog, unless it is missing or its
 // creation revision differs. The Reason says whether the hook may still keep it. After an error

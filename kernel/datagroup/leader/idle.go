@@ -33,6 +33,19 @@ const (
 	Provisional
 )
 
+// Use is how the broker itself uses a queue, as a shovel does, also while it is no consumer.
+type Use uint8
+
+const (
+	// Written suspends x-expires, and the deletion of a queue that a publish has created.
+	Written Use = iota + 1
+	// Read also keeps an auto-delete queue.
+	Read
+)
+
+// minUseInterval is the shortest time between two checks whether a Use has ended.
+const minUseInterval = 250 * time.Millisecond
+
 // Flags of a share group in the store.
 const (
 	markConsumed store.Mark = 1 << iota // an auto-delete queue has had a consumer
@@ -58,6 +71,7 @@ type idleState struct {
 	joined   bool          // it has had a consumer or lost a holder in this term
 	consumed bool          // it has had a consumer in this term
 	held     bool          // it had holders at the last check
+	used     bool          // it had a Use at the last check
 	expires  time.Duration // x-expires at the last check
 
 	lastUse  time.Time
@@ -109,10 +123,14 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	}
 	limits, _ := l.store.Limits(g.id)
 	held := l.host.cfg.View.State().Holders(g.topic, g.addr.Group) > 0
-	if limits.Expires != g.expires || g.held && !held {
+	var use Use
+	if l.host.usedAs != nil {
+		use = l.host.usedAs(g.addr)
+	}
+	if limits.Expires != g.expires || g.held && !held || g.used || use != 0 {
 		g.lastUse = l.host.cfg.Now()
 	}
-	g.expires, g.held = limits.Expires, held
+	g.expires, g.held, g.used = limits.Expires, held, use != 0
 	if g.active+g.joining > 0 {
 		return at, 0
 	}
@@ -121,18 +139,30 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 			at, why = t, reason
 		}
 	}
-	switch q := metacache.Declaration(topic, spec); {
-	case q != nil && q.AutoDelete && (g.consumed || g.marks&markConsumed != 0):
+	// Nothing reports the end of a Use, so its deadline is the next check, which moves it again.
+	recheck := l.host.cfg.Now().Add(max(g.expires/4, minUseInterval))
+	q := metacache.Declaration(topic, spec)
+	abandoned := q != nil && q.AutoDelete && (g.consumed || g.marks&markConsumed != 0)
+	switch {
+	case abandoned && use == Read:
+		consider(recheck, Unused)
+	case abandoned:
 		consider(g.rejoinBy, Unused)
 	case q == nil && spec.Auto && !held && len(g.consumers) == 0 && g.joined:
 		consider(g.rejoinBy, Unsubscribed)
 	case q == nil && spec.Auto && !held && len(g.consumers) == 0:
 		consider(later(g.rejoinBy, g.joinBy), Unsubscribed)
 	}
-	if g.expires > 0 && !held {
+	if g.expires > 0 && g.used {
+		consider(recheck, Unused)
+	} else if g.expires > 0 && !held {
 		consider(g.lastUse.Add(g.expires), Unused)
 	}
-	if !topic.ExpiresAt.IsZero() && g.addr.IsOwn() {
+	switch {
+	case topic.ExpiresAt.IsZero() || !g.addr.IsOwn():
+	case g.used:
+		consider(later(topic.ExpiresAt, recheck), Provisional)
+	default:
 		consider(topic.ExpiresAt, Provisional)
 	}
 	return later(at, g.retryAt), why

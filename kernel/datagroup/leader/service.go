@@ -59,7 +59,7 @@ func (s service) Count(ctx context.Context, req *datagrouppb.CountRequest) (*dat
 	if err != nil {
 		return nil, err
 	}
-	if req.Touch && l.queueType(g) != kernel.Quorum {
+	if req.Touch {
 		l.touch(g)
 	}
 	l.mu.Unlock()
