@@ -44,7 +44,7 @@ var allowedImports = []struct {
 	{"protocols/kafka/coordinator", append([]string{"protocols/kafka", "storage/codec"}, adapterImports...)},
 	{"protocols/admin", append([]string{"protocols/admin", "kernel/node/backup", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
-	{"protocols/remote", []string{"kernel", "kernel/delivery/shovel", "kernel/control/topology", "protocols/amqp", "protocols/mqtt"}},
+	{"protocols/remote", []string{"kernel", "kernel/delivery/shovel", "kernel/rules/amqpmessage", "kernel/rules/fieldtable", "protocols/mqtt"}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 }
@@ -58,6 +58,7 @@ var belowProtocolState = []string{
 var adapterImports = []string{
 	"kernel", "kernel/control/audit", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish", "metasvc/rpc",
 	"kernel/delivery/quota", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
+	"kernel/rules/amqpmessage", "kernel/rules/fieldtable", "kernel/rules/queuesettings",
 }
 
 // maxKernelLayers is the most folders that kernel may have.

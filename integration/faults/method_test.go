@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -108,7 +109,7 @@ func TestFieldTables(t *testing.T) {
 	sized := func(content string) []byte {
 		return append(binary.BigEndian.AppendUint32(nil, uint32(len(content))), content...)
 	}
-	encoded := func(table wire.Table) []byte { return wire.AppendTable(nil, table) }
+	encoded := func(table wire.Table) []byte { return fieldtable.Append(nil, table) }
 	s.refused(501,
 		refusal{"tables of tables", arguments(encoded(nested(10_000, false))), "too deep"},
 		refusal{"arrays of arrays", arguments(encoded(nested(10_000, true))), "too deep"},
@@ -143,10 +144,10 @@ func TestHeadersComeBack(t *testing.T) {
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, "q")
 	for name, table := range map[string]wire.Table{
-		"deep": nested(wire.MaxDepth-1, false), "deep arrays": nested(wire.MaxDepth-1, true), "equal keys": {{Name: "k", Value: "a"}, {Name: "k", Value: "b"}},
+		"deep": nested(fieldtable.MaxDepth-1, false), "deep arrays": nested(fieldtable.MaxDepth-1, true), "equal keys": {{Name: "k", Value: "a"}, {Name: "k", Value: "b"}},
 	} {
 		r := s.rawOpen(0)
-		encoded := wire.AppendTable(nil, table)
+		encoded := fieldtable.Append(nil, table)
 		r.bytes(join(method(&wire.BasicPublish{RoutingKey: "q"}), header(60, 1, 0, headersFlag, encoded...)))
 		r.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 		want[wire.BasicGetOk](r)

@@ -181,11 +181,11 @@ func (b *Broker) startServices() {
 	})
 	b.Publish = publish.New(publish.Config{
 		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
-		Replies: b.replies, Quotas: b.Quotas, Tables: cfg.Tables, Discards: discards, Now: cfg.Now, Logger: b.log,
+		Replies: b.replies, Quotas: b.Quotas, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Shovels = shovel.New(shovel.Config{
 		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
-		Quotas: b.Quotas, Protocols: cfg.Shovels, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
+		Quotas: b.Quotas, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
 	})
 	b.Inboxes = inbox.New(inbox.Config{
 		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,

@@ -10,7 +10,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/node"
@@ -47,12 +46,11 @@ type Config struct {
 	// Admin is created or reset at each start. On first start it replaces guest.
 	Admin  users.Admin
 	Limits Limits
-	Tables publish.Tables   // nil = records have no typed headers
 	Now    func() time.Time // nil = time.Now
 	// Authenticators is users.Config.Authenticators.
 	Authenticators []auth.Link
-	// Shovels is shovel.Config.Protocols.
-	Shovels shovel.Protocols
+	// Remote is shovel.Config.Remote.
+	Remote shovel.Dialer
 	// GroupMembers is consumergroup.Config.Members.
 	GroupMembers func(metadata []byte) []kernel.GroupMember
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // fields are details of an audit entry. Handlers name each one, so that no secret in a
@@ -145,7 +146,7 @@ func topicPermissionFields(p *kernel.TopicPermission) fields {
 }
 
 func (s *Server) policyFields(p *kernel.Policy) fields {
-	return fields{"tenant": p.Tenant, "name": p.Name, "pattern": p.Pattern, "definition": s.cfg.Mapper.Values(p.Definition)}
+	return fields{"tenant": p.Tenant, "name": p.Name, "pattern": p.Pattern, "definition": fieldtable.ObjectOf(p.Definition)}
 }
 
 // auditHashExport logs that the response to a read request reveals the password hashes of so many

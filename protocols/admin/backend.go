@@ -61,13 +61,3 @@ type clusterAdmin interface {
 	Settings() map[string]string
 	Configure(ctx context.Context, values map[string]string) error
 }
-
-// Mapper converts arguments and messages between their kernel and JSON forms. amqp.Mapper
-// implements it.
-type Mapper interface {
-	Queue(spec *topology.QueueSpec, vhost string, args map[string]any) error
-	Arguments(args map[string]any) ([]kernel.Argument, error)
-	Values(args []kernel.Argument) map[string]any
-	Record(exchange, key string, properties map[string]any, body []byte, user string) (*kernel.Record, kernel.PublishOptions, error)
-	Message(v *kernel.View, topic string) (exchange, key string, properties map[string]any)
-}

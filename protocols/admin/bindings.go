@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // bindingRow pairs a binding with its virtual host.
@@ -35,7 +36,7 @@ type bindingInfo struct {
 func (s *Server) bindingInfo(b *bindingRow) bindingInfo {
 	info := bindingInfo{
 		Source: b.Exchange, VHost: b.vhost, Destination: b.Queue, DestinationType: "queue", RoutingKey: b.Key,
-		Arguments: s.cfg.Mapper.Values(b.Arguments),
+		Arguments: fieldtable.ObjectOf(b.Arguments),
 	}
 	if b.ToExchange {
 		info.DestinationType = "exchange"
@@ -226,13 +227,13 @@ func listBetween(toExchange bool) handler {
 func postBinding(toExchange bool) handler {
 	return func(c *call) error {
 		var body struct {
-			Key       string    `json:"routing_key"`
-			Arguments jsonTable `json:"arguments"`
+			Key       string            `json:"routing_key"`
+			Arguments fieldtable.Object `json:"arguments"`
 		}
 		if err := c.read(&body); err != nil {
 			return err
 		}
-		args, err := c.s.cfg.Mapper.Arguments(body.Arguments)
+		args, err := body.Arguments.Arguments()
 		if err != nil {
 			return err
 		}

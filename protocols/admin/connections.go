@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // connectionInfo describes a client connection.
@@ -53,7 +54,7 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 		Name: x.Name, Given: string(x.GivenName), ClientID: string(x.ClientId), Number: x.Id, Node: nodeName(x.Node), VHost: string(x.Tenant),
 		User: string(x.User), By: string(x.User), Mechanism: string(x.Mechanism), State: "running", Type: "network",
 		Channels: len(x.Channels), Consumers: int(x.ConsumerCount), At: x.Connected, Timeout: int(x.Heartbeat),
-		SSL: x.Tls != nil, Client: s.cfg.Mapper.Values(x.KernelProperties()), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
+		SSL: x.Tls != nil, Client: fieldtable.ObjectOf(x.KernelProperties()), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
 	}
 	if x.Version != "" {
 		info.Protocol += " " + x.Version

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -51,7 +52,7 @@ func (s *Server) consumerInfo(m *status.Consumer) consumerInfo {
 	x := m.Connection
 	info := consumerInfo{
 		Tag: string(m.Tag), Queue: resourceName{consumedQueue(m), string(x.Tenant)}, AckRequired: !m.AutoSettle, Exclusive: m.Exclusive,
-		Prefetch: int(m.Prefetch), Activity: "unknown", Arguments: s.cfg.Mapper.Values(m.KernelArguments()), Protocol: x.Protocol,
+		Prefetch: int(m.Prefetch), Activity: "unknown", Arguments: fieldtable.ObjectOf(m.KernelArguments()), Protocol: x.Protocol,
 		Channel: channelRef{Name: channelName(x, m.Channel), Number: int(m.Channel), Connection: x.Name, Node: nodeName(x.Node), User: string(x.User)},
 	}
 	info.Channel.Client = cmp.Or(string(x.GivenName), string(x.ClientId))

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // definitions is a definitions file exported by Trivium or RabbitMQ, for the whole broker
@@ -103,12 +104,12 @@ type exchangeImport struct {
 }
 
 type bindingImport struct {
-	Source      string    `json:"source"`
-	VHost       string    `json:"vhost"`
-	Destination string    `json:"destination"`
-	Type        string    `json:"destination_type"`
-	Key         string    `json:"routing_key"`
-	Arguments   jsonTable `json:"arguments"`
+	Source      string            `json:"source"`
+	VHost       string            `json:"vhost"`
+	Destination string            `json:"destination"`
+	Type        string            `json:"destination_type"`
+	Key         string            `json:"routing_key"`
+	Arguments   fieldtable.Object `json:"arguments"`
 }
 
 type policyImport struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // Problem is a part of a definitions file that cannot be imported.
@@ -283,10 +284,10 @@ func (p *importPlan) addPolicy(vhost string, operator bool, name string, body po
 		return err
 	}
 	if body.Definition != nil && len(*body.Definition) > 0 {
-		valid := jsonTable{}
+		valid := fieldtable.Object{}
 		for _, key := range slices.Sorted(maps.Keys(*body.Definition)) {
 			value := (*body.Definition)[key]
-			_, err := p.s.policy(vhost, operator, "probe", &policyBody{Pattern: new(string), Definition: &jsonTable{key: value}})
+			_, err := p.s.policy(vhost, operator, "probe", &policyBody{Pattern: new(string), Definition: &fieldtable.Object{key: value}})
 			if err == nil {
 				valid[key] = value
 			} else {
@@ -395,7 +396,10 @@ func (p *importPlan) addQueue(q *queueImport) error {
 	if named, ok := kernel.ParseQueueType(q.Type); ok {
 		defaultType = named
 	}
-	spec, err := p.s.newQueue(q.VHost, q.Name, &q.queueBody, defaultType)
+	spec, err := newQueue(q.Name, &q.queueBody)
+	if err == nil {
+		err = spec.Resolve(q.VHost, defaultType)
+	}
 	if err = cmp.Or(checkQueueName(q.VHost, q.Name), err); err == nil {
 		err = p.addDestination(q.VHost, q.Name)
 	}
@@ -452,7 +456,7 @@ func (p *importPlan) addBinding(v *bindingImport) error {
 	if v.Type != "queue" && v.Type != "exchange" {
 		return errors.New("destination_type must be queue or exchange")
 	}
-	args, err := p.s.cfg.Mapper.Arguments(v.Arguments)
+	args, err := v.Arguments.Arguments()
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // defaultExchangeName stands for the default exchange in paths.
@@ -42,7 +43,7 @@ func (s *Server) exchangeInfo(x *kernel.Exchange, traffic map[status.ExchangeNam
 	stats.Out, stats.OutDetails = counter(m, statuspb.Routed)
 	return exchangeInfo{
 		Name: x.Name, VHost: x.Tenant, Type: string(x.Type), Durable: x.Durable, AutoDelete: x.AutoDelete, Internal: x.Internal,
-		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.exchangePolicy(x)), MessageStats: stats,
+		Arguments: fieldtable.ObjectOf(x.Arguments), Policy: policyName(s.exchangePolicy(x)), MessageStats: stats,
 		Log: s.exchangeLog(x.Tenant, x.Name),
 	}
 }
@@ -103,15 +104,15 @@ func getExchange(c *call) error {
 
 // exchangeBody is the body of PUT /api/exchanges/{vhost}/{name}.
 type exchangeBody struct {
-	Type       string    `json:"type"`
-	Durable    flexBool  `json:"durable"`
-	AutoDelete flexBool  `json:"auto_delete"`
-	Internal   flexBool  `json:"internal"`
-	Arguments  jsonTable `json:"arguments"`
+	Type       string            `json:"type"`
+	Durable    flexBool          `json:"durable"`
+	AutoDelete flexBool          `json:"auto_delete"`
+	Internal   flexBool          `json:"internal"`
+	Arguments  fieldtable.Object `json:"arguments"`
 }
 
 func (s *Server) newExchange(name string, b *exchangeBody) (kernel.Exchange, error) {
-	args, err := s.cfg.Mapper.Arguments(b.Arguments)
+	args, err := b.Arguments.Arguments()
 	if err != nil {
 		return kernel.Exchange{}, err
 	}

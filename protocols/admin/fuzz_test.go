@@ -3,6 +3,8 @@ package admin
 import (
 	"encoding/json"
 	"testing"
+
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // FuzzPolicy checks that decoding a policy body never panics, and that accepted input
@@ -15,7 +17,7 @@ func FuzzPolicy(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		var v jsonTable
+		var v fieldtable.Object
 		if json.Unmarshal(in, &v) != nil {
 			return
 		}
@@ -23,7 +25,7 @@ func FuzzPolicy(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%v cannot be written: %v", v, err)
 		}
-		var again jsonTable
+		var again fieldtable.Object
 		if err := json.Unmarshal(once, &again); err != nil {
 			t.Fatalf("%s cannot be read: %v", once, err)
 		}

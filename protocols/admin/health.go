@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 )
 
 // health is the response of the unauthenticated health checks.
@@ -197,7 +198,7 @@ func checkAliveness(c *call) error {
 		if _, err := conn.DeclareQueue(c.r.Context(), topology.QueueSpec{Name: alivenessQueue}); err != nil {
 			return err
 		}
-		r, _, err := c.s.cfg.Mapper.Record("", alivenessQueue, nil, []byte("test_message"), c.bareName())
+		r, _, err := amqpmessage.FromJSON("", alivenessQueue, nil, []byte("test_message"), c.bareName())
 		if err != nil {
 			return err
 		}

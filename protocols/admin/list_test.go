@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 type fruit struct {
@@ -148,11 +149,11 @@ func TestLenientJSONTypes(t *testing.T) {
 			t.Errorf("%s was accepted as a boolean", text)
 		}
 	}
-	var v jsonTable
+	var v fieldtable.Object
 	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &v); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := fmt.Sprintf("%#v", v), `admin.jsonTable{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
+	if got, want := fmt.Sprintf("%#v", v), `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
 	var w tagList

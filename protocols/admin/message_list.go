@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 )
 
 const (
@@ -28,8 +29,8 @@ type listedMessage interface {
 // describeRecord returns a record as an AMQP consumer would get it. It encodes the properties at
 // once, because a decoded header table may be sixty times as large as its text.
 func (s *Server) describeRecord(v *kernel.View, topic string) (exchange, key string, properties json.RawMessage) {
-	exchange, key, values := s.cfg.Mapper.Message(v, topic)
-	properties, _ = json.Marshal(values) // a Mapper returns only JSON values
+	exchange, key, values := amqpmessage.ToJSON(v, topic)
+	properties, _ = json.Marshal(values) // ToJSON returns only JSON values
 	return exchange, key, properties
 }
 

@@ -11,6 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -19,10 +21,10 @@ const publishTimeout = 10 * time.Second
 
 // publishBody is the body of a publish request. A nil field was missing from the request.
 type publishBody struct {
-	Key        *string    `json:"routing_key"`
-	Payload    *string    `json:"payload"`
-	Encoding   *string    `json:"payload_encoding"`
-	Properties *jsonTable `json:"properties"`
+	Key        *string            `json:"routing_key"`
+	Payload    *string            `json:"payload"`
+	Encoding   *string            `json:"payload_encoding"`
+	Properties *fieldtable.Object `json:"properties"`
 }
 
 // body decodes the payload.
@@ -89,7 +91,7 @@ func publish(c *call) error {
 	if err != nil {
 		return err
 	}
-	r, opt, err := c.s.cfg.Mapper.Record(x.Name, *b.Key, *b.Properties, payload, c.bareName())
+	r, opt, err := amqpmessage.FromJSON(x.Name, *b.Key, *b.Properties, payload, c.bareName())
 	if err != nil {
 		return err
 	}

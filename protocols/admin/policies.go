@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // policyInfo describes a policy or an operator policy.
@@ -19,15 +20,15 @@ type policyInfo struct {
 }
 
 func (s *Server) policyInfo(p *kernel.Policy) policyInfo {
-	return policyInfo{p.Tenant, p.Name, p.Pattern, string(p.ApplyTo), s.cfg.Mapper.Values(p.Definition), p.Priority}
+	return policyInfo{p.Tenant, p.Name, p.Pattern, string(p.ApplyTo), fieldtable.ObjectOf(p.Definition), p.Priority}
 }
 
 // policyBody is the body of PUT /api/policies/{vhost}/{name}.
 type policyBody struct {
-	Pattern    *string    `json:"pattern"`
-	ApplyTo    string     `json:"apply-to"`
-	Definition *jsonTable `json:"definition"`
-	Priority   flexInt    `json:"priority"`
+	Pattern    *string            `json:"pattern"`
+	ApplyTo    string             `json:"apply-to"`
+	Definition *fieldtable.Object `json:"definition"`
+	Priority   flexInt            `json:"priority"`
 }
 
 // policy converts and validates a policyBody.
@@ -41,7 +42,7 @@ func (s *Server) policy(vhost string, operator bool, name string, b *policyBody)
 	}
 	p.Pattern = *b.Pattern
 	var err error
-	if p.Definition, err = s.cfg.Mapper.Arguments(*b.Definition); err != nil {
+	if p.Definition, err = b.Definition.Arguments(); err != nil {
 		return p, err
 	}
 	if err := topology.CheckPolicy(&p); err != nil {

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // queueInfo is an element of GET /api/queues. Share groups that are not declared queues
@@ -138,24 +138,19 @@ func getQueue(c *call) error {
 
 // queueBody is the body of PUT /api/queues/{vhost}/{name}.
 type queueBody struct {
-	Durable    flexBool  `json:"durable"`
-	AutoDelete flexBool  `json:"auto_delete"`
-	Exclusive  flexBool  `json:"exclusive"`
-	Arguments  jsonTable `json:"arguments"`
+	Durable    flexBool          `json:"durable"`
+	AutoDelete flexBool          `json:"auto_delete"`
+	Exclusive  flexBool          `json:"exclusive"`
+	Arguments  fieldtable.Object `json:"arguments"`
 }
 
-// newQueue converts and validates a declaration. defaultType applies if it names no type.
-func (s *Server) newQueue(vhost, name string, b *queueBody, defaultType kernel.QueueType) (topology.QueueSpec, error) {
-	spec := topology.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
+// newQueue converts a declaration.
+func newQueue(name string, b *queueBody) (spec topology.QueueSpec, err error) {
 	if b.Exclusive {
 		return spec, badRequest("exclusive queues cannot be declared over HTTP")
 	}
-	args := b.Arguments
-	if _, typed := args["x-queue-type"]; !typed && defaultType != kernel.Classic && spec.TakesDefaultType() {
-		args = jsonTable{"x-queue-type": defaultType.String()}
-		maps.Copy(args, b.Arguments)
-	}
-	err := s.cfg.Mapper.Queue(&spec, vhost, args)
+	spec = topology.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
+	spec.Arguments, err = b.Arguments.Table()
 	return spec, err
 }
 
@@ -165,7 +160,7 @@ func putQueue(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	spec, err := c.s.newQueue(c.args[0], c.args[1], &body, c.s.topology.DefaultQueueType(c.args[0], c.args[1]))
+	spec, err := newQueue(c.args[1], &body)
 	if err != nil {
 		return err
 	}
@@ -254,7 +249,7 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		p := t.QueuePolicies(q.Topic, q.Spec)
 		info.Policy = policyName(p.Policy)
 		info.OperatorPol = policyName(p.Operator)
-		info.EffectivePol = c.s.cfg.Mapper.Values(p.Definition())
+		info.EffectivePol = fieldtable.ObjectOf(p.Definition())
 	}
 	g := q.Stats
 	if g == nil {
@@ -309,7 +304,7 @@ func (s *Server) defineQueue(q *status.ShareGroup) queueInfo {
 		info.Durable = d.Durable
 		info.AutoDelete = d.AutoDelete
 		info.Exclusive = d.Exclusive
-		info.Arguments = s.cfg.Mapper.Values(d.Arguments)
+		info.Arguments = fieldtable.ObjectOf(d.Arguments)
 		if d.Type != kernel.Classic {
 			info.Arguments["x-queue-type"] = info.Type
 		}

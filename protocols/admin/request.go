@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"net/http"
 	"strconv"
@@ -162,52 +161,4 @@ func (n *flexInt) UnmarshalJSON(b []byte) error {
 	}
 	*n = flexInt(v)
 	return nil
-}
-
-// jsonTable is a JSON object whose integers decode as int64.
-type jsonTable map[string]any
-
-// UnmarshalJSON implements json.Unmarshaler. It accepts an empty array, which is how
-// RabbitMQ encodes an empty table.
-func (v *jsonTable) UnmarshalJSON(b []byte) error {
-	if string(bytes.TrimSpace(b)) == "[]" {
-		*v = jsonTable{}
-		return nil
-	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.UseNumber()
-	var m map[string]any
-	if err := d.Decode(&m); err != nil {
-		return fmt.Errorf("expected a JSON object: %w", err)
-	}
-	for name := range m {
-		m[name] = convertNumbers(m[name])
-	}
-	*v = m
-	return nil
-}
-
-// convertNumbers recursively replaces each json.Number in v with an int64 if it is an
-// integer, and with a float64 otherwise.
-func convertNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if n, err := strconv.ParseInt(v.String(), 10, 64); err == nil {
-			return n
-		}
-		f, err := v.Float64()
-		if err != nil || math.IsInf(f, 0) {
-			return v.String()
-		}
-		return f
-	case map[string]any:
-		for name := range v {
-			v[name] = convertNumbers(v[name])
-		}
-	case []any:
-		for i := range v {
-			v[i] = convertNumbers(v[i])
-		}
-	}
-	return v
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	publishing "github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 const (
@@ -77,7 +79,7 @@ func testRoute(c *call) error {
 		if step.ToExchange {
 			kind = "exchange"
 		}
-		info.Steps = append(info.Steps, routeStepInfo{step.Exchange, step.Queue, kind, step.Key, c.s.cfg.Mapper.Values(step.Arguments), step.Alternate})
+		info.Steps = append(info.Steps, routeStepInfo{step.Exchange, step.Queue, kind, step.Key, fieldtable.ObjectOf(step.Arguments), step.Alternate})
 	}
 	x.Names = x.Names[:min(len(x.Names), maxProbeRows)]
 	list := c.s.status.Subscribers(c.r.Context(), x, &sessionpb.SubscribersRequest{
@@ -103,12 +105,12 @@ func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
 	if q.Has("mqtt_topic") && (kernel.CheckFilter(p.Name) != nil || kernel.HasWildcard(p.Name)) {
 		return p, badRequest("mqtt_topic must be a topic name without wildcards")
 	}
-	headers := jsonTable{}
+	headers := fieldtable.Object{}
 	if text := q.Get("headers"); text != "" && (len(text) > maxProbeHeaders || json.Unmarshal([]byte(text), &headers) != nil) {
 		return p, badRequest("headers must be a JSON object of at most 16 KiB")
 	}
 	if p.Name == "" {
-		p.Record, p.Options, err = c.s.cfg.Mapper.Record(p.Exchange, p.Key, map[string]any{"headers": map[string]any(headers)}, nil, c.bareName())
+		p.Record, p.Options, err = amqpmessage.FromJSON(p.Exchange, p.Key, map[string]any{"headers": map[string]any(headers)}, nil, c.bareName())
 		return p, err
 	}
 	p.Record = &kernel.Record{Key: []byte(p.Name)}

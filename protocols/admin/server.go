@@ -69,8 +69,6 @@ type Config struct {
 	OpenFiles func() (used, limit int)
 	// Issuers are the issuers of tokens. Those with a label offer single sign-on.
 	Issuers []*oidc.Issuer
-	// Mapper converts arguments and messages to and from JSON.
-	Mapper Mapper
 	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
 	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and

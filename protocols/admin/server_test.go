@@ -22,7 +22,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -47,7 +46,7 @@ func newTestNode(t testing.TB) *testNode {
 	n := &testNode{url: "http://" + l.Addr().String()}
 	n.setReady(nil)
 	n.Server = NewServer(Config{
-		Ready: func() error { return *n.notReady.Load() }, Mapper: amqp.Mapper{}, Gatherer: registry, Log: zerolog.Nop(),
+		Ready: func() error { return *n.notReady.Load() }, Gatherer: registry, Log: zerolog.Nop(),
 		Listeners: func() []Listener { return []Listener{{"http", l.Addr()}} },
 	})
 	served := make(chan error, 1)
@@ -69,7 +68,7 @@ func (n *testNode) setReady(err error) { n.notReady.Store(&err) }
 // start serves the API of a new broker. replace may swap parts of the backend for fakes.
 func start(t testing.TB, replace ...func(*backend)) *testNode {
 	t.Helper()
-	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop(), Tables: amqp.Tables{}})
+	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
 	}

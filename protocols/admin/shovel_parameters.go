@@ -12,6 +12,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // shovelComponent is the component of the runtime parameters that define shovels.
@@ -54,9 +56,9 @@ func (r *shovelReader) flag(key string, otherwise bool) bool {
 }
 
 // object returns a JSON object, or nil if it is absent or empty.
-func (r *shovelReader) object(key string) (json.RawMessage, jsonTable) {
+func (r *shovelReader) object(key string) (json.RawMessage, fieldtable.Object) {
 	raw := r.values[key]
-	var table jsonTable
+	var table fieldtable.Object
 	r.read(key, &table)
 	if len(table) == 0 {
 		return nil, nil
@@ -150,12 +152,12 @@ func (s *Server) parseShovel(vhost, name string, value json.RawMessage) (shovel.
 	}
 	spec.Source, spec.Target = r.endpoint("src"), r.endpoint("dest")
 	r.end(&spec)
-	var arguments, properties jsonTable
+	var arguments, properties fieldtable.Object
 	spec.Source.ConsumerArguments, arguments = r.object("src-consumer-args")
 	_, spec.Source.Stream = arguments["x-stream-offset"]
 	spec.Properties, properties = r.object("dest-publish-properties")
 	for key, v := range properties {
-		if _, _, err := s.cfg.Mapper.Record("", "", fields{key: v}, nil, fmt.Sprint(v)); err != nil || !slices.Contains(publishProperties, key) {
+		if _, _, err := amqpmessage.FromJSON("", "", fields{key: v}, nil, fmt.Sprint(v)); err != nil || !slices.Contains(publishProperties, key) {
 			r.fail("'dest-publish-properties' has an unknown or invalid property '%.64s'", key)
 		}
 	}

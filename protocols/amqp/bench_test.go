@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -61,7 +62,7 @@ func benchConn(src *loop) *conn {
 var benchProps = wire.Properties{
 	Flags: wire.HasDeliveryMode | wire.HasContentType | wire.HasHeaders | wire.HasMessageID, DeliveryMode: 2,
 	ContentType: []byte("application/json"), MessageID: []byte("0123456789abcdef"),
-	Headers: wire.AppendLongstrField(nil, "trace", "0123456789abcdef"),
+	Headers: fieldtable.AppendLongstrField(nil, "trace", "0123456789abcdef"),
 }
 
 // BenchmarkPublishConfirm is the front-end's part of a publish of 100 bytes:
@@ -85,7 +86,7 @@ func BenchmarkPublishConfirm(b *testing.B) {
 				c.flush()
 				c.detach()
 				c.out.buf = c.out.buf[:0]
-				c.rec.now = time.Now().UnixMilli() // what conn.read does
+				c.rec.Now = time.Now().UnixMilli() // what conn.read does
 			}
 			fr, err := c.frames.Next()
 			if err != nil {
@@ -133,7 +134,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 	if err := rec.build(&wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "a.b.c"}, &benchProps, make([]byte, 100), "guest"); err != nil {
 		b.Fatal(err)
 	}
-	bld.Append(&rec.record)
+	bld.Append(&rec.Record)
 	var it record.Iter
 	if err := it.Reset(bld.Bytes(), nil); err != nil || !it.Next() {
 		b.Fatal(err)

@@ -182,7 +182,7 @@ func (c *conn) holdsDeliveries() bool {
 // raised again or a rate is reached. An error closes the connection.
 func (c *conn) publishHeld() error {
 	b := &c.blocked
-	c.rec.now = time.Now().UnixMilli()
+	c.rec.Now = time.Now().UnixMilli()
 	for len(b.list) > 0 && !c.closing.Load() {
 		if c.blocked.client.Alarms().Any() {
 			break

@@ -3,6 +3,7 @@ package amqp
 import (
 	"math/bits"
 	"sync"
+	"unsafe"
 )
 
 // Buffers of these capacities are shared by all connections. Allocating one for each large
@@ -43,4 +44,17 @@ func recycle(b []byte) {
 		pooled := b // only this copy escapes to the heap
 		bufferPools[bits.TrailingZeros(uint(size))-minPooledShift].Put(&pooled)
 	}
+}
+
+// alias returns b as a string without copying. The caller must not modify b while the
+// string is in use.
+func alias(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// bytesOf returns the bytes of s without copying. The result is never nil and must not
+// be modified.
+func bytesOf(s string) []byte {
+	if s == "" {
+		return []byte{}
+	}
+	return unsafe.Slice(unsafe.StringData(s), len(s))
 }

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -138,7 +139,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func equal(a, b any) bool {
-	ta, tb := wire.AppendTable(nil, wire.Table{{Value: plain(a)}}), wire.AppendTable(nil, wire.Table{{Value: plain(b)}})
+	ta, tb := fieldtable.Append(nil, wire.Table{{Value: plain(a)}}), fieldtable.Append(nil, wire.Table{{Value: plain(b)}})
 	return string(ta) == string(tb)
 }
 

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -33,11 +35,11 @@ func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int,
 	if string(p.ContentType) != "text/plain" {
 		t.Errorf("content type %q", p.ContentType)
 	}
-	if got := p.HeaderFrameSize(); got != len(fr.Payload)+wire.FrameOverhead {
+	if got := wire.HeaderFrameSize(&p); got != len(fr.Payload)+wire.FrameOverhead {
 		t.Errorf("a header frame of %d bytes was reckoned to have %d", len(fr.Payload)+wire.FrameOverhead, got)
 	}
 	var list []string
-	for w := wire.WalkTable(p.Headers); w.Next(); {
+	for w := fieldtable.WalkTable(p.Headers); w.Next(); {
 		list = append(list, string(w.Name))
 	}
 	return len(fr.Payload) + wire.FrameOverhead, strings.Join(list, " ")
@@ -64,7 +66,7 @@ func TestHeaderFrameFits(t *testing.T) {
 	exact := func(names ...string) []kernel.Header {
 		var table []byte
 		for _, n := range names {
-			table = wire.AppendBytesField(table, n, big[:4000])
+			table = fieldtable.AppendBytesField(table, n, big[:4000])
 		}
 		return append(own(), kernel.Header{Key: kernel.HeaderTable, Value: table})
 	}
@@ -103,7 +105,7 @@ func TestHeaderFrameFits(t *testing.T) {
 				if tc.want != "" && names != tc.want {
 					t.Errorf("headers %q, want %q", names, tc.want)
 				}
-				if tc.cut != strings.HasSuffix(names, headerDropped) {
+				if tc.cut != strings.HasSuffix(names, amqpmessage.HeaderDropped) {
 					t.Errorf("marked as cut: %v", !tc.cut)
 				}
 			}
@@ -123,7 +125,7 @@ func TestReturnedHeaderFits(t *testing.T) {
 	c.nc, c.frameMax = server, 4096
 	ch := &channel{c: c, id: 1}
 	for n := 4000; n < 4096; n++ {
-		p := wire.Properties{Flags: wire.HasHeaders, Headers: wire.AppendBytesField(nil, "h", make([]byte, n))}
+		p := wire.Properties{Flags: wire.HasHeaders, Headers: fieldtable.AppendBytesField(nil, "h", make([]byte, n))}
 		c.out.buf = c.out.buf[:0]
 		ch.returnMessage(&wire.BasicPublish{RoutingKey: "q"}, &p, []byte("body"))
 		f := wire.NewFrameReader(bytes.NewReader(c.out.buf), 1<<20)

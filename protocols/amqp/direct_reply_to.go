@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -46,7 +47,7 @@ func (k *replyConsumer) Reply(v *kernel.View) bool {
 }
 
 // replyToQueue is the pseudo-queue that stands for the channel's reply queue.
-const replyToQueue = "amq.rabbitmq.reply-to"
+const replyToQueue = amqpmessage.ReplyToQueue
 
 // consumeReplyQueue starts the channel's reply consumer. All flags and arguments
 // except no_ack are ignored.
@@ -90,7 +91,7 @@ func (ch *channel) cancelReplyConsumer() {
 }
 
 // replyTo returns the replacement for a message's reply_to, or nil to keep it. Without
-// a reply consumer, checkProperties then rejects replyToQueue.
+// a reply consumer, amqpmessage.Builder then rejects replyToQueue.
 func (ch *channel) replyTo(p *wire.Properties) []byte {
 	if !p.Has(wire.HasReplyTo) || string(p.ReplyTo) != replyToQueue || ch.reply == nil {
 		return nil

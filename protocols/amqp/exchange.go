@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -54,7 +55,7 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 	}
 	err := ch.c.client.DeclareExchange(ch.c.ctx, kernel.Exchange{
 		Name: name, Type: kind, Durable: m.Durable, AutoDelete: m.AutoDelete, Internal: m.Internal,
-		Arguments: arguments(m.Arguments),
+		Arguments: fieldtable.Arguments(m.Arguments),
 	})
 	if err != nil {
 		return ch.c.kernelException(err)
@@ -80,7 +81,7 @@ func (ch *channel) onExchangeDelete(m *wire.ExchangeDelete) error {
 
 // exchangeBinding builds an exchange-to-exchange binding.
 func exchangeBinding(source, destination, key string, args wire.Table) (kernel.Binding, error) {
-	b := kernel.Binding{Exchange: stripNewlines(source), Queue: stripNewlines(destination), Key: key, Arguments: arguments(args), ToExchange: true}
+	b := kernel.Binding{Exchange: stripNewlines(source), Queue: stripNewlines(destination), Key: key, Arguments: fieldtable.Arguments(args), ToExchange: true}
 	if err := checkNotDefault(b.Queue); err != nil {
 		return b, err
 	}

@@ -137,10 +137,6 @@ func (l *fakeClient) WatchAlarms(fn func()) {
 
 func (l *fakeClient) AdmitChannel(context.Context) error { return nil }
 
-func (l *fakeClient) DefaultQueueType(string) kernel.QueueType { return kernel.Classic }
-
-func (l *fakeClient) SameQueue(topology.QueueSpec) error { return nil }
-
 func (l *fakeClient) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()

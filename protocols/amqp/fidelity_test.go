@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -27,14 +28,14 @@ func TestPropertiesArriveByteForByte(t *testing.T) {
 			Timestamp:    rapid.SampledFrom([]uint64{0, 1_700_000_000, math.MaxUint64}).Draw(rt, "timestamp"),
 			Expiration:   []byte(rapid.SampledFrom([]string{"0", "60000", "+5", "007"}).Draw(rt, "expiration")),
 		}
-		for _, text := range textProperties {
-			*text.of(&p) = append([]byte{}, rapid.SliceOfN(rapid.Byte(), 0, maxShort).Draw(rt, text.name)...)
+		for _, text := range []*[]byte{&p.ContentType, &p.ContentEncoding, &p.CorrelationID, &p.ReplyTo, &p.MessageID, &p.Type, &p.UserID, &p.AppID, &p.ClusterID} {
+			*text = append([]byte{}, rapid.SliceOfN(rapid.Byte(), 0, math.MaxUint8).Draw(rt, "text property")...)
 		}
 		var headers wire.Table
 		for range rapid.IntRange(0, 5).Draw(rt, "headers") {
 			headers = append(headers, wire.Field{Name: names.Draw(rt, "name"), Value: values.Draw(rt, "value")})
 		}
-		p.Headers = wire.AppendTable(nil, headers)[4:]
+		p.Headers = fieldtable.Encode(headers)
 		want := wire.AppendContent(nil, 1, &p, nil, DefaultFrameMax)
 
 		var b builder
@@ -42,19 +43,11 @@ func TestPropertiesArriveByteForByte(t *testing.T) {
 			rt.Fatalf("publish: %v", err)
 		}
 		var e encoder
-		e.read(stored(t, &b.record), "q")
-		if got := wire.AppendContent(nil, 1, &e.props, nil, DefaultFrameMax); !bytes.Equal(got, want) {
+		e.Read(stored(t, &b.Record), "q")
+		if got := wire.AppendContent(nil, 1, &e.Properties, nil, DefaultFrameMax); !bytes.Equal(got, want) {
 			rt.Fatalf("delivered header frame\n%q, want\n%q", got, want)
 		}
 	})
-}
-
-func TestCCIgnoresElementsThatAreNotStrings(t *testing.T) {
-	var b builder
-	_, err := b.extractCC(wire.AppendTable(nil, wire.Table{{Name: "CC", Value: wire.Array{int32(1), "q"}}})[4:])
-	if err != nil || len(b.keys) != 1 || b.keys[0] != "q" {
-		t.Errorf("routing keys = %q, error %v; want only q", b.keys, err)
-	}
 }
 
 func TestUpdateSecret(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -259,7 +260,7 @@ func (c *conn) mechanisms() string {
 // logIn authenticates the client. It may block for seconds.
 func (c *conn) logIn(m *wire.ConnectionStartOk) (kernel.Identity, error) {
 	c.readClientProperties(m.ClientProperties)
-	c.mechanism, c.properties = m.Mechanism, arguments(m.ClientProperties)
+	c.mechanism, c.properties = m.Mechanism, fieldtable.Arguments(m.ClientProperties)
 	id, err := c.authenticate(m.Mechanism, []byte(m.Response))
 	c.cancelLogin()
 	if _, problem := err.(*exception); problem {
@@ -319,7 +320,7 @@ func parsePlain(response []byte) (user, password string, ok bool) {
 
 // parseAMQPlain parses an AMQPLAIN response: a field table without its length prefix.
 func parseAMQPlain(response []byte) (user, password string, ok bool) {
-	t, err := wire.ReadTable(response)
+	t, err := fieldtable.Read(response)
 	if err != nil {
 		return "", "", false
 	}

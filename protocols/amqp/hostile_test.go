@@ -12,9 +12,9 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -89,7 +89,7 @@ var hostile = []struct {
 	{name: "22 channel number", send: wire.AppendMethod(nil, 2048, &wire.ChannelOpen{}), code: 530, text: "channel_max (2047)"},
 	{name: "23 deep table", send: methodFrame(&wire.QueueDeclare{Queue: "q", Arguments: deepTable(10_000)}), code: 501, text: "too deep"},
 	{name: "23 deep headers", send: join(pub, frame(2, 1, append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint64([]byte{0, 60, 0, 0}, 0), 1<<13),
-		wire.AppendTable(nil, deepTable(5_000))...))), code: 501, text: "too deep"},
+		fieldtable.Append(nil, deepTable(5_000))...))), code: 501, text: "too deep"},
 	{name: "server's method", send: methodFrame(&wire.BasicDeliver{}), code: 503},
 	{name: "connection method on a channel", send: methodFrame(&wire.ConnectionClose{}), code: 503},
 	{name: "channel method on channel 0", send: wire.AppendMethod(nil, 0, &wire.ChannelOpen{}), code: 504, text: notNow},
@@ -305,7 +305,7 @@ func TestHandshakeRefusals(t *testing.T) {
 	})
 	t.Run("AMQPLAIN", func(t *testing.T) {
 		r := start(t)
-		login := wire.AppendTable(nil, wire.Table{{Name: "LOGIN", Value: "guest"}, {Name: "PASSWORD", Value: "guest"}})
+		login := fieldtable.Append(nil, wire.Table{{Name: "LOGIN", Value: "guest"}, {Name: "PASSWORD", Value: "guest"}})
 		r.send(0, &wire.ConnectionStartOk{Mechanism: "AMQPLAIN", Response: string(login[4:])})
 		want[wire.ConnectionTune](r)
 	})

@@ -8,6 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -173,7 +175,7 @@ func (t *content) complete(body []byte) error {
 		t.drop()
 		err = ch.c.hold(h)
 	}
-	t.ch.c.rec.trim()
+	t.ch.c.rec.Trim()
 	t.drop()
 	if err != nil {
 		return t.abort(asException(err))
@@ -271,16 +273,28 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 	return nil
 }
 
+// builder turns a connection's messages into publishes.
+type builder struct {
+	amqpmessage.Builder
+	returned func() // see kernel.PublishOptions.Returned
+}
+
+// build converts a message to b.Record. Its error is an exception.
+func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, user string) error {
+	if err := b.Build(m.Exchange, m.RoutingKey, p, body, user); err != nil {
+		return fromKernelError("", err)
+	}
+	return nil
+}
+
 // publish publishes the record that was built last, adding its options to opt.
 func (b *builder) publish(pub publisher, m *wire.BasicPublish, opt kernel.PublishOptions, token uint64) (matched int, err error) {
 	opt.Mandatory = m.Mandatory
-	opt.Keys = b.keys
-	opt.Fields = b
-	opt.ID = kernel.NewDedupID(b.id)
-	if b.retain {
-		return pub.RetainAt(m.Exchange, m.RoutingKey, &b.record, opt, token)
+	b.SetOptions(&opt)
+	if b.Retain() {
+		return pub.RetainAt(m.Exchange, m.RoutingKey, &b.Record, opt, token)
 	}
-	return pub.ToExchange(m.Exchange, m.RoutingKey, &b.record, opt, token)
+	return pub.ToExchange(m.Exchange, m.RoutingKey, &b.Record, opt, token)
 }
 
 // impersonator is the user tag that allows any user-id property.
@@ -381,7 +395,9 @@ func (ch *channel) returnMessage(m *wire.BasicPublish, p *wire.Properties, body 
 	before := len(o.buf)
 	if !o.closing && !o.ended {
 		props := *p // the publisher may not have counted frame overhead
-		ch.c.enc.truncateHeaders(&props, ch.c, false, counter{})
+		if ch.c.excess(&props) > 0 {
+			props.Headers = fieldtable.AppendBoolField(nil, amqpmessage.HeaderDropped, true)
+		}
 		o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicReturn{
 			ReplyCode: uint16(wire.NoRoute), ReplyText: wire.NoRoute.String(), Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		})

@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -33,22 +34,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		ch.declared(m.NoWait, name, info)
 		return nil
 	}
-	spec := topology.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
-	if _, typed := m.Arguments.Get("x-queue-type"); !typed && spec.TakesDefaultType() {
-		if kind := ch.c.client.DefaultQueueType(name); kind != kernel.Classic {
-			m.Arguments = append(m.Arguments, wire.Field{Name: "x-queue-type", Value: kind.String()})
-		}
-	}
-	err := queueArguments(m.Arguments, &spec, ch.c.vhost)
-	if err == nil {
-		err = checkType(&spec, ch.c.vhost)
-	}
-	if err != nil { // permission and equivalence errors take precedence
-		if other := ch.c.client.SameQueue(spec); other != nil {
-			return ch.c.kernelException(other)
-		}
-		return err
-	}
+	spec := topology.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Arguments: m.Arguments}
 	info, err := ch.c.client.DeclareQueue(ch.c.ctx, spec)
 	if err != nil {
 		return ch.c.kernelException(err)
@@ -80,7 +66,7 @@ func (ch *channel) binding(queue, exchange, key string, args wire.Table) (kernel
 	if shortcut {
 		key = name
 	}
-	return kernel.Binding{Exchange: exchange, Queue: name, Key: key, Arguments: arguments(args)}, nil
+	return kernel.Binding{Exchange: exchange, Queue: name, Key: key, Arguments: fieldtable.Arguments(args)}, nil
 }
 
 func (ch *channel) onQueueBind(m *wire.QueueBind) error {

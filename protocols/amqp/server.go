@@ -175,8 +175,6 @@ type client interface {
 	DeclareExchange(ctx context.Context, x kernel.Exchange) error
 	Exchange(name string) (kernel.Exchange, error)
 	DeleteExchange(ctx context.Context, name string, ifUnused bool) error
-	DefaultQueueType(queue string) kernel.QueueType
-	SameQueue(q topology.QueueSpec) error
 	DeclareQueue(ctx context.Context, q topology.QueueSpec) (topology.QueueInfo, error)
 	Queue(name string) (topology.QueueInfo, error)
 	DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty bool) (int64, error)

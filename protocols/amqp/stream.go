@@ -2,6 +2,8 @@ package amqp
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -28,12 +30,12 @@ func replayOptions(args wire.Table) *kernel.Replay {
 	return &r
 }
 
-// streamOffset is startOffset, except that a negative offset means first, as in RabbitMQ.
+// streamOffset is queuesettings.ParsePosition, except that a negative offset means first, as in RabbitMQ.
 func streamOffset(v any) (p kernel.Position, problem string) {
-	if n, ok := argument(v).(int64); ok && n < 0 {
+	if n, ok := fieldtable.Argument(v).(int64); ok && n < 0 {
 		return kernel.Position{Kind: kernel.AtStart}, ""
 	}
-	return startOffset(v)
+	return queuesettings.ParsePosition(v)
 }
 
 // streamFilter parses a string or an array of strings.
@@ -45,7 +47,7 @@ func streamFilter(v any) (values []string, problem string) {
 	for _, element := range list {
 		s, ok := element.(string)
 		if !ok {
-			return nil, unacceptableType(element)
+			return nil, queuesettings.UnacceptableType(element)
 		}
 		values = append(values, s)
 	}
@@ -57,7 +59,7 @@ func streamFilter(v any) (values []string, problem string) {
 func (ch *channel) checkReplay(k *consumer, replay *kernel.Replay, queue string) error {
 	switch kind := k.m.Type(); {
 	case !k.replay && len(replay.Filter) > 0:
-		return exceptionf(wire.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s' of queue type %s", argStreamFilter, queue, ch.c.vhost, moduleOf(kind))
+		return ch.c.kernelException(queuesettings.NotOfType(argStreamFilter, queue, ch.c.vhost, kind))
 	case kind != kernel.Stream:
 	case k.noAck:
 		return ch.notOnStream("automatic acknowledgement", queue)

@@ -76,7 +76,7 @@ func (c *conn) sleep(d time.Duration) bool {
 	case <-time.After(d):
 	case <-c.blocked.wake:
 	}
-	c.rec.now = time.Now().UnixMilli()
+	c.rec.Now = time.Now().UnixMilli()
 	return !c.closing.Load() && !c.writeFailed.Load()
 }
 

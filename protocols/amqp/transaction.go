@@ -163,7 +163,7 @@ func (tx *transaction) addPublish(t *content, reply, body []byte) error {
 		return exceptionf(wire.ResourceError, "uncommitted and incomplete messages on this node exceed the limit of %d bytes (memory.amqp_in)", c.srv.cfg.InTotal)
 	}
 	b.bytes += size
-	p := txPublish{method: t.method, reply: reply, header: b.copyBytes(t.rawHeader), body: b.copyBytes(body), copies: len(c.rec.keys) > 0}
+	p := txPublish{method: t.method, reply: reply, header: b.copyBytes(t.rawHeader), body: b.copyBytes(body), copies: len(c.rec.Keys()) > 0}
 	p.method.Exchange, p.method.RoutingKey = alias(b.copyBytes(bytesOf(t.method.Exchange))), alias(b.copyBytes(bytesOf(t.method.RoutingKey)))
 	b.publishes = append(b.publishes, p)
 	return nil
@@ -268,7 +268,7 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 		set[kernel.Destination{Exchange: p.method.Exchange, Key: p.method.RoutingKey}] = struct{}{}
 		if p.copies {
 			tx.load(p, new(wire.Properties))
-			for _, key := range tx.rec.keys {
+			for _, key := range tx.rec.Keys() {
 				set[kernel.Destination{Exchange: p.method.Exchange, Key: key}] = struct{}{}
 			}
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
 // Group configs (resource type GROUP; KIP-848, KIP-932, KIP-1222, KIP-1240).
@@ -30,15 +31,6 @@ const (
 	configHeartbeat      = "share.heartbeat.interval.ms"
 )
 
-// Group configs that Kafka lacks. They stand for queue arguments.
-const (
-	configRetryType       = "share.delayed.retry.type"
-	configRetryMin        = "share.delayed.retry.min.ms"
-	configRetryMax        = "share.delayed.retry.max.ms"
-	configRetryMultiplier = "share.delayed.retry.multiplier"
-	configOrderBy         = "share.order.by"
-)
-
 // groupConfigDef defines one group config.
 type groupConfigDef struct {
 	name, fallback string
@@ -49,7 +41,7 @@ type groupConfigDef struct {
 
 // groupConfigDefs has Kafka's defaults. The ranges are wider than those of a default
 // Kafka broker, where they are configurable.
-var groupConfigDefs = []groupConfigDef{
+var groupConfigDefs = slices.Concat([]groupConfigDef{
 	intConfig(configConsumerHeartbeat, 5000, 100, 60000),
 	intConfig(configConsumerSession, 45000, 1000, 1800000),
 
@@ -65,16 +57,7 @@ var groupConfigDefs = []groupConfigDef{
 		}
 		return ""
 	}},
-	choiceConfig(configRetryType, kmsg.ConfigTypeString, kernel.RetryTypes...),
-	intConfig(configRetryMin, 1000, 1, math.MaxInt32),
-	intConfig(configRetryMax, 0, 0, math.MaxInt32),
-	intConfig(configRetryMultiplier, 0, 0, math.MaxInt32),
-	{configOrderBy, kernel.OrderByNone, kmsg.ConfigTypeString, func(value string) string {
-		if !kernel.ValidOrderBy(value) {
-			return "key, header:NAME or none"
-		}
-		return ""
-	}},
+}, queueConfigDefs(), []groupConfigDef{
 	intConfig(configDeliveryLimit, 5, 1, 10000),
 	intConfig(configHeartbeat, 5000, 500, 60000),
 	// Both levels are the same without transactions.
@@ -89,6 +72,27 @@ var groupConfigDefs = []groupConfigDef{
 	intConfig("streams.initial.rebalance.delay.ms", 3000, 0, math.MaxInt32),
 	intConfig("streams.num.standby.replicas", 0, 0, math.MaxInt32),
 	intConfig("streams.session.timeout.ms", 45000, 1, math.MaxInt32),
+})
+
+// queueConfigDefs returns the group configs that stand for queue settings.
+func queueConfigDefs() (defs []groupConfigDef) {
+	for _, s := range queuesettings.All() {
+		if s.Kafka == nil {
+			continue
+		}
+		def := groupConfigDef{s.Kafka.Name, s.Kafka.Default, kmsg.ConfigTypeString, func(value string) string {
+			return strings.TrimPrefix(s.Type.CheckPolicy(value), "must be ")
+		}}
+		switch {
+		case s.Type.Number:
+			def.kind = kmsg.ConfigTypeInt
+			def.check = intConfig(def.name, 0, s.Kafka.Min, math.MaxInt32).check
+		case s.Type.Choices != nil:
+			def.check = choiceConfig(def.name, def.kind, s.Type.Choices...).check
+		}
+		defs = append(defs, def)
+	}
+	return defs
 }
 
 func intConfig(name string, fallback, low, high int) groupConfigDef {
@@ -170,18 +174,24 @@ func (g groupConfig) spec(group string, topic kernel.TopicID) topology.ShareGrou
 	return topology.ShareGroupSpec{Group: group, Topic: topic, Start: start, MaxDeliveries: g.number(configDeliveryLimit), Arguments: g.arguments()}
 }
 
-// arguments returns the queue arguments for the configs that are set.
+// arguments returns the queue arguments for the configs that are set, sorted by name.
 func (g groupConfig) arguments() (list []kernel.Argument) {
-	add := func(config, name string, value any) {
-		if _, ok := g[config]; ok {
-			list = append(list, kernel.Argument{Name: name, Value: value})
+	for _, s := range queuesettings.All() {
+		if s.Kafka == nil {
+			continue
+		}
+		text, ok := g[s.Kafka.Name]
+		switch {
+		case !ok:
+		case s.Type.Number:
+			list = append(list, kernel.Argument{Name: s.Argument(), Value: int64(g.number(s.Kafka.Name))})
+		case s.Type.Choices != nil:
+			list = append(list, kernel.Argument{Name: s.Argument(), Value: strings.ToLower(text)})
+		default:
+			list = append(list, kernel.Argument{Name: s.Argument(), Value: text})
 		}
 	}
-	add(configRetryMax, "x-delayed-retry-max", int64(g.number(configRetryMax)))
-	add(configRetryMin, "x-delayed-retry-min", int64(g.number(configRetryMin)))
-	add(configRetryMultiplier, "x-delayed-retry-multiplier", int64(g.number(configRetryMultiplier)))
-	add(configRetryType, "x-delayed-retry-type", strings.ToLower(g[configRetryType]))
-	add(configOrderBy, "x-order-by", g[configOrderBy])
+	slices.SortFunc(list, func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 

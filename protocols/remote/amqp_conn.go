@@ -11,6 +11,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 const heartbeat = 10 * time.Second
@@ -100,8 +101,8 @@ func (c *amqpConn) ensureQueue(e *shovel.Endpoint) error {
 }
 
 func tableOf(raw json.RawMessage) (amqp091.Table, error) {
-	object, err := decodeObject(raw)
-	return clientValue(object).(amqp091.Table), err
+	object, err := fieldtable.DecodeObject(raw)
+	return clientValue(map[string]any(object)).(amqp091.Table), err
 }
 
 // closeReason returns why a channel was closed, or nil if it is open. closed has a capacity of 1.

@@ -3,11 +3,9 @@
 package remote
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -16,9 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
-	"github.com/trivium-mq/trivium/protocols/amqp"
 )
 
 const (
@@ -30,11 +26,11 @@ const (
 	subscriptionExpiry = 7 * 24 * time.Hour
 )
 
-// Protocols implements shovel.Protocols. The zero value is ready to use.
-type Protocols struct{ amqp.Tables }
+// Dialer implements shovel.Dialer. The zero value is ready to use.
+type Dialer struct{}
 
-// OpenSource implements shovel.Protocols.
-func (Protocols) OpenSource(ctx context.Context, spec *shovel.Spec, uri string, from shovel.Resume) (shovel.Source, error) {
+// OpenSource implements shovel.Dialer.
+func (Dialer) OpenSource(ctx context.Context, spec *shovel.Spec, uri string, from shovel.Resume) (shovel.Source, error) {
 	u, err := shovel.ParseURI(uri)
 	if err != nil {
 		return nil, err
@@ -54,8 +50,8 @@ func (Protocols) OpenSource(ctx context.Context, spec *shovel.Spec, uri string, 
 	return openAMQPSource(ctx, spec, u, from)
 }
 
-// OpenTarget implements shovel.Protocols.
-func (Protocols) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) (shovel.Target, error) {
+// OpenTarget implements shovel.Dialer.
+func (Dialer) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) (shovel.Target, error) {
 	u, err := shovel.ParseURI(uri)
 	if err != nil {
 		return nil, err
@@ -69,50 +65,6 @@ func (Protocols) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) 
 		return openKafkaTarget(ctx, spec, u)
 	}
 	return openAMQPTarget(ctx, spec, u)
-}
-
-// QueueSpec implements shovel.Protocols.
-func (Protocols) QueueSpec(q *topology.QueueSpec, tenant string, arguments json.RawMessage) error {
-	values, err := decodeObject(arguments)
-	if err != nil {
-		return err
-	}
-	return amqp.Mapper{}.Queue(q, tenant, values)
-}
-
-// decodeObject decodes a JSON object, which may be absent. Its integers become int64.
-func decodeObject(raw json.RawMessage) (map[string]any, error) {
-	object := map[string]any{}
-	if raw == nil {
-		return object, nil
-	}
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.UseNumber()
-	if err := d.Decode(&object); err != nil {
-		return nil, err
-	}
-	convertNumbers(object)
-	return object, nil
-}
-
-func convertNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if n, err := v.Int64(); err == nil {
-			return n
-		}
-		f, _ := v.Float64() // an overflow gives an infinity
-		return f
-	case map[string]any:
-		for name := range v {
-			v[name] = convertNumbers(v[name])
-		}
-	case []any:
-		for i := range v {
-			v[i] = convertNumbers(v[i])
-		}
-	}
-	return v
 }
 
 // clientName identifies a shovel at another broker. It has at most 23 characters, all of which

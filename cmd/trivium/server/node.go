@@ -26,7 +26,6 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/admin"
-	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/remote"
 )
@@ -106,9 +105,9 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Audit:   n.audit.Log,
 		Tier:    c.TieredStorage.Settings(),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
-		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(), Tables: amqp.Tables{},
+		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(),
 		Admin:        users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
-		GroupMembers: kafka.GroupMembers, Shovels: remote.Protocols{}, Authenticators: chain,
+		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
 	})
 	if err != nil {
 		return n, Classify(err)
@@ -345,7 +344,7 @@ func Classify(err error) error {
 // newHTTP creates the node's HTTP server.
 func (n *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
-		Cluster: clusterName, Version: Version, Ready: n.ready, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry,
+		Cluster: clusterName, Version: Version, Ready: n.ready, Listeners: n.listeners, Gatherer: n.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType,
 		Audit: n.audit.Log, Forwarding: n.config.Proxy.Forwarding(), Issuers: n.issuers,
 		Memory: int64(n.memory.HTTP), Log: n.log.With().Str("listener", "http").Logger(),

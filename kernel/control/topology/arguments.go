@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
 // sameQueue checks a redeclaration for equivalence, with RabbitMQ's order and wording.
@@ -29,26 +29,13 @@ func (c *Client) sameQueue(q *QueueSpec, old *kernel.Queue) error {
 	case q.Type != old.Type:
 		return differ("x-queue-type", "'"+q.Type.String()+"'", "'"+old.Type.String()+"'")
 	}
-	for _, name := range comparedArguments {
-		a, b := policy.Argument(q.Arguments, name), policy.Argument(old.Arguments, name)
-		if !sameArgument(a, b) {
-			return differ(name, beside(a, b), beside(b, a))
+	for _, s := range queuesettings.All() {
+		a, b := queuesettings.Find(q.Arguments, s.Name), queuesettings.Find(old.Arguments, s.Name)
+		if s.Compared() && !sameArgument(a, b) {
+			return differ(s.Argument(), beside(a, b), beside(b, a))
 		}
 	}
 	return nil
-}
-
-// comparedArguments are the arguments that a redeclaration must repeat, in the order in
-// which RabbitMQ compares them. Like RabbitMQ, it ignores all others. x-queue-type is
-// compared as QueueSpec.Type, so naming the default type equals omitting it.
-var comparedArguments = []string{
-	"x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy",
-	"x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-max-priority",
-	"x-overflow", "x-queue-mode", "x-queue-version", "x-single-active-consumer", "x-quorum-initial-group-size",
-	"x-delivery-limit", "x-max-age", "x-stream-max-segment-size-bytes", "x-initial-cluster-size",
-	"x-queue-leader-locator", "x-queue-master-locator",
-	"x-deduplication-window", "x-retention", "x-retention-bytes", "x-start-offset",
-	"x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-retry-multiplier", "x-order-by",
 }
 
 // maxArgumentBytes limits the encoded arguments of a queue or exchange, which every node
@@ -65,6 +52,14 @@ func checkArgumentSize(kind, name string, args []kernel.Argument) error {
 // sortedArguments returns a copy of args in the stored order.
 func sortedArguments(args []kernel.Argument) []kernel.Argument {
 	return slices.SortedStableFunc(slices.Values(args), func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// findArgument returns the argument with the given name, or nil.
+func findArgument(args []kernel.Argument, name string) *kernel.Argument {
+	if i := slices.IndexFunc(args, func(a kernel.Argument) bool { return a.Name == name }); i >= 0 {
+		return &args[i]
+	}
+	return nil
 }
 
 // sameArgument compares values; numbers compare as numbers.

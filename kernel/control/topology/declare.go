@@ -9,31 +9,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// QueueSpec is a queue declaration. An empty Name asks for a generated one. A name that is a
-// share address declares that group as a queue.
-type QueueSpec struct {
-	Name       string
-	Type       kernel.QueueType
-	Durable    bool
-	Exclusive  bool
-	AutoDelete bool
-	Retention  *kernel.Retention // nil = the default for its durability
-	// Start is where a new additional group begins; the zero value means the end. It gives
-	// CodePrecondition if a subscription already created the group.
-	Start     kernel.Position
-	Arguments []kernel.Argument // all arguments; see comparedArguments
-
-	generated bool // the broker generated Name, which may therefore be reserved
-}
-
-// TakesDefaultType reports whether the tenant's default type applies if the declaration
-// names none. As in RabbitMQ, queues that only the classic type supports stay classic.
-func (q *QueueSpec) TakesDefaultType() bool {
-	return q.Durable && !q.Exclusive && !q.AutoDelete && q.Name != "" && !kernel.IsShare(q.Name)
-}
+// QueueSpec is a queue declaration.
+type QueueSpec = queuesettings.Declaration
 
 // DefaultQueueType returns the type of a durable queue that is declared without one. An
 // existing classic queue stays classic, so that changing a tenant's default does not
@@ -47,14 +28,13 @@ func (s *Service) DefaultQueueType(tenant, queue string) kernel.QueueType {
 	return settings.DefaultQueueType
 }
 
-// DefaultQueueType is Service.DefaultQueueType in the client's tenant.
-func (c *Client) DefaultQueueType(queue string) kernel.QueueType {
-	return c.s.DefaultQueueType(c.tenant.Name(), queue)
-}
-
 // DeclareQueue creates a queue or checks that the existing one is equivalent. It returns
-// CodePrecondition naming the difference, or CodeLocked for another connection's exclusive queue.
+// CodePrecondition for an invalid argument or naming the difference, or CodeLocked for another
+// connection's exclusive queue.
 func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, err error) {
+	if err := q.Resolve(c.tenant.Name(), c.s.DefaultQueueType(c.tenant.Name(), q.Name)); err != nil {
+		return info, cmp.Or(c.checkInvalidQueue(q), err)
+	}
 	if err := checkArgumentSize(KindQueue, q.Name, q.Arguments); err != nil {
 		return info, err
 	}
@@ -62,8 +42,9 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	if q.Type == kernel.Stream && q.Retention == nil {
 		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
 	}
-	if q.Name == "" {
-		q.Name, q.generated = generateName(), true
+	generated := q.Name == ""
+	if generated {
+		q.Name = generateName()
 	}
 	name, addr := q.Name, kernel.QueueAddress(c.tenant.Name(), q.Name)
 	if kernel.IsShare(name) {
@@ -75,7 +56,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 		q.Name = addr.Topic
 	}
 	err = c.call(func(ctx context.Context) (err error) {
-		info, err = c.declare(ctx, name, addr, &q)
+		info, err = c.declare(ctx, name, addr, &q, generated)
 		return err
 	})
 	return info, err
@@ -86,7 +67,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 const newQueueWait = 250 * time.Millisecond
 
 // declare makes one attempt at DeclareQueue.
-func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec) (QueueInfo, error) {
+func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec, generated bool) (QueueInfo, error) {
 	var existed, empty bool
 	err := c.s.update(ctx, c.tenant, func(ch *change) error {
 		addr = c.resolveQueue(ch.state, addr)
@@ -95,7 +76,7 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 		empty = g.topic == nil
 		ch.found(topicKey(addr.Tenant, addr.Topic), groupKey(addr))
 		if addr.IsOwn() {
-			return c.declareOwn(ch, q)
+			return c.declareOwn(ch, q, generated)
 		}
 		return c.declareShare(ch, addr, q)
 	})
@@ -141,10 +122,10 @@ func (c *Client) parseDeclaredShare(q *QueueSpec) (kernel.ShareGroupAddress, err
 	return addr, nil
 }
 
-// declareOwn declares a queue under its plain name.
-func (c *Client) declareOwn(ch *change, q *QueueSpec) error {
+// declareOwn declares a queue under its plain name, which may be reserved if the broker generated it.
+func (c *Client) declareOwn(ch *change, q *QueueSpec, generated bool) error {
 	t, exists := ch.topic(q.Name)
-	if !exists && !q.generated { // an existing queue may have a reserved name
+	if !exists && !generated { // an existing queue may have a reserved name
 		if err := kernel.CheckNewName("queue", q.Name); err != nil {
 			return err
 		}
@@ -289,10 +270,10 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 	return nil
 }
 
-// SameQueue checks a declaration without interpreting its arguments, so that these
-// errors take precedence over argument errors: CodeAccessRefused, CodeLocked, and
+// checkInvalidQueue returns the errors that take precedence over that of an invalid declaration, as
+// in RabbitMQ: CodeAccessRefused, CodeLocked, and
 // CodePrecondition for a mismatch with the existing queue.
-func (c *Client) SameQueue(q QueueSpec) error {
+func (c *Client) checkInvalidQueue(q QueueSpec) error {
 	if q.Name == "" || kernel.IsShare(q.Name) {
 		return nil
 	}

@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -154,7 +153,7 @@ func sameExchange(old, x *kernel.Exchange) error {
 	case old.Internal != x.Internal:
 		return differ("internal", flag(x.Internal), flag(old.Internal))
 	}
-	a, b := policy.Argument(x.Arguments, kernel.ArgAlternate), policy.Argument(old.Arguments, kernel.ArgAlternate)
+	a, b := findArgument(x.Arguments, kernel.ArgAlternate), findArgument(old.Arguments, kernel.ArgAlternate)
 	if !sameArgument(a, b) {
 		return kernel.Errorf(kernel.CodePrecondition, "exchange", x.Name,
 			"inequivalent arg '%s' for exchange '%s' in vhost '%s': received %s but current is %s", kernel.ArgAlternate, x.Name, x.Tenant, describe(a), describe(b))

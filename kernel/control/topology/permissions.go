@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
@@ -330,22 +331,17 @@ func (c *Client) AllowSubscription(addr kernel.ShareGroupAddress) error {
 	return c.AllowMQTTName(kernel.Read, addr.Topic)
 }
 
-// argDeadLetter is the argument that names the exchange of dead letters.
-const argDeadLetter = "x-dead-letter-exchange"
-
 // allowDeadLetters requires read on the new queue and write on its dead-letter exchange.
 func (c *Client) allowDeadLetters(q *QueueSpec) error {
-	for _, a := range q.Arguments {
-		name, ok := a.Value.(string)
-		if a.Name != argDeadLetter || !ok {
-			continue
-		}
-		if err := c.Allow(kernel.Read, KindQueue, q.Name); err != nil {
-			return err
-		}
-		return c.Allow(kernel.Write, KindExchange, name)
+	a := queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange)
+	if a == nil {
+		return nil
 	}
-	return nil
+	if err := c.Allow(kernel.Read, KindQueue, q.Name); err != nil {
+		return err
+	}
+	exchange, _ := a.Value.(string)
+	return c.Allow(kernel.Write, KindExchange, exchange)
 }
 
 // allowBinding requires write on the destination, read on the source and, for a topic

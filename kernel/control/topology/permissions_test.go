@@ -1,6 +1,8 @@
 package topology_test
 
 import (
+	"errors"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -47,7 +49,9 @@ func TestDeclareErrorOrder(t *testing.T) {
 		{u, topology.QueueSpec{Name: "q"}, "access to queue 'q' in vhost '/' refused for user 'u'"},
 	} {
 		got := ""
-		if err, ok := tc.c.SameQueue(tc.q).(*kernel.Error); ok && err != nil {
+		tc.q.Arguments = append(tc.q.Arguments, kernel.Argument{Name: "x-consumer-timeout", Value: "invalid"})
+		_, refusal := tc.c.DeclareQueue(t.Context(), tc.q)
+		if err, ok := errors.AsType[*kernel.Error](refusal); ok && !strings.HasPrefix(err.Detail, "invalid arg 'x-consumer-timeout'") {
 			got = err.Detail
 		}
 		if got != tc.want {

@@ -56,7 +56,7 @@ func TestEquivalence(t *testing.T) {
 	base := topology.QueueSpec{Name: "q", Durable: true, Arguments: arg(int64(10))}
 	brokertest.DeclareQueue(t, c, base)
 	same := base
-	same.Arguments = arg(float64(10))
+	same.Arguments = arg(int32(10))
 	brokertest.DeclareQueue(t, other, same)
 	for _, tc := range []struct {
 		change func(*topology.QueueSpec)

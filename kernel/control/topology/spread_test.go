@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -219,7 +219,7 @@ func TestSpreadTopicRefusals(t *testing.T) {
 		t.Errorf("config after replacing the settings = %v, want the placement kept", now.Config)
 	}
 
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("pin", "^pinned$", kernel.PolicyAll, policy.DataGroup, 1))
+	brokertest.PutPolicy(t, b, brokertest.PolicyOf("pin", "^pinned$", kernel.PolicyAll, queuesettings.DataGroup, 1))
 	_, err = c.CreateTopic(brokertest.Soon(t), spreadSpec("pinned", 2))
 	refused("create under a data-group policy", err, kernel.CodePrecondition)
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -40,7 +40,7 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 		// An operator imports definitions, in which the policy may be newer than the topic.
 		if id, _ := ch.requestedGroup(t); id != 0 && t.Config.Spreads() && !c.operator {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
-				"%s=%s conflicts with a policy that sets %s=%d", kernel.Placement, kernel.PlacementSpread, policy.DataGroup, id)
+				"%s=%s conflicts with a policy that sets %s=%d", kernel.Placement, kernel.PlacementSpread, queuesettings.DataGroup, id)
 		}
 		return ch.createTopic(t)
 	})

@@ -8,11 +8,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
-
-// argDataGroup is the queue argument that names a data group.
-const argDataGroup = "x-" + policy.DataGroup
 
 // placer spreads new topics over the data groups. It counts the topics that this node has
 // placed but not committed yet, so that concurrent declares do not all choose the same group.
@@ -129,14 +127,14 @@ func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 	kind := kernel.Classic
 	if t.Queue != nil {
 		kind = t.Queue.Type
-		if a := policy.Argument(t.Queue.Arguments, argDataGroup); a != nil {
+		if a := queuesettings.Find(t.Queue.Arguments, queuesettings.DataGroup); a != nil {
 			if id := usable(a.Value); id != 0 {
 				return id, nil
 			}
 			return 0, kernel.Errorf(kernel.CodePrecondition, "queue", t.Name,
-				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a ready data group", argDataGroup, t.Name, t.Tenant, describe(a))
+				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a ready data group", a.Name, t.Name, t.Tenant, describe(a))
 		}
 	}
-	v, _ := policy.Value(ch.tenant.Policies().Queue(t.Name, kind).Policy, policy.DataGroup)
+	v, _ := policy.Value(ch.tenant.Policies().Queue(t.Name, kind).Policy, queuesettings.DataGroup)
 	return usable(v), nil
 }

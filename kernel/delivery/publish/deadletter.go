@@ -79,8 +79,8 @@ func (s *Service) retryDeadLetter(f *store.DeadLetterBatch, i int) {
 // publishDeadLetter routes and stores one dead letter.
 func (s *Service) publishDeadLetter(t *metacache.Tenant, from topology.Sender, f *store.DeadLetterBatch, i int) {
 	state := &f.Letters[i]
-	l, table := newLetter(f, state, s.cfg.Now().Unix(), s.cfg.Tables), t.Table()
-	msg := l.message(s.cfg.Tables, from)
+	l, table := newLetter(f, state, s.cfg.Now().Unix()), t.Table()
+	msg := l.message(from)
 	var m routing.Match
 	table.Route(&m, l.exchange, &msg) // a missing exchange matches nothing
 	cycle := removeCycles(&m, l.deaths)

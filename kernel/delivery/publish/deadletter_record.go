@@ -7,6 +7,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
@@ -24,12 +26,12 @@ type letter struct {
 // newLetter builds a dead letter: the record with a new address and history and without
 // its TTL. A configured dead-letter key replaces all routing keys. now is in Unix
 // seconds.
-func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64, tables Tables) *letter {
+func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *letter {
 	v := from.Record
 	a := addressOf(v, f.Address.Topic)
 	l := &letter{exchange: f.Limits.DeadLetterExchange, key: a.key, table: a.table}
 	if a.table != nil {
-		l.more = tables.Keys(a.table)
+		l.more = amqpmessage.CC(a.table)
 	}
 	death := kernel.Death{
 		Queue: metacache.QueueName(f.Address), Reason: from.Reason, Time: now,
@@ -38,7 +40,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64, tabl
 	if k := f.Limits.DeadLetterKey; k != nil {
 		l.key = *k
 		if len(l.more) > 0 {
-			l.table, l.more = tables.WithoutKeys(a.table), nil
+			l.table, l.more = amqpmessage.WithoutCC(a.table), nil
 		}
 	}
 	l.record = kernel.Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp}
@@ -182,12 +184,10 @@ func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
 }
 
 // message returns the input to routing: all of the dead letter's keys and its typed headers.
-func (l *letter) message(tables Tables, from routing.Sender) routing.Message {
+func (l *letter) message(from routing.Sender) routing.Message {
 	msg := routing.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from, DeadLetter: true}
 	if l.table != nil {
-		if of := tables.Fields(l.table); of != nil {
-			msg.Fields = &deadFields{of: of, death: l.record.Headers}
-		}
+		msg.Fields = &deadFields{of: fieldtable.FieldsOf(l.table), death: l.record.Headers}
 	}
 	return msg
 }

@@ -166,9 +166,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 	}
 }
 
-// TestDeadLetterWithoutTables checks that typed headers are left unchanged if no front-end
-// registered a table codec.
-func TestDeadLetterWithoutTables(t *testing.T) {
+func TestDeadLetterWithMalformedHeaderTableIsStored(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "dead", Durable: true})

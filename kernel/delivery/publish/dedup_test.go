@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
-	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
 // TestDedupPerTarget checks that each durable or non-durable target stores a repeated
@@ -131,7 +131,7 @@ func TestDedupWindowSettings(t *testing.T) {
 	b := brokertest.Open(t, dir)
 	c := brokertest.Connect(t, b)
 	window := func(ms int) []kernel.Argument {
-		return []kernel.Argument{{Name: "x-" + policy.DedupWindow, Value: int64(ms)}}
+		return []kernel.Argument{{Name: "x-" + queuesettings.DedupWindow, Value: int64(ms)}}
 	}
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "off", Durable: true, Arguments: window(0)})
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "minute", Durable: true, Arguments: window(60_000)})
@@ -148,14 +148,14 @@ func TestDedupWindowSettings(t *testing.T) {
 		}
 	}
 	want(0, time.Minute, kernel.DefaultDedup)
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, policy.DedupWindow, 3600_000))
+	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 3600_000))
 	want(0, time.Minute, time.Hour)
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, policy.DedupWindow, 1000, policy.RetentionAge, 0))
+	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 1000, queuesettings.RetentionAge, 0))
 	want(0, time.Second, time.Second)
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir)
 	want(0, time.Second, time.Second)
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, policy.DedupWindow, 0))
+	brokertest.PutPolicy(t, b, brokertest.PolicyOf("hour", "", kernel.PolicyQueues, queuesettings.DedupWindow, 0))
 	want(0, 0, 0)
 	brokertest.DropPolicy(t, b, "hour")
 	want(0, time.Minute, kernel.DefaultDedup)

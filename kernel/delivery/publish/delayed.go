@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/storage/codec"
 )
@@ -145,7 +146,7 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, r *kernel.Rec
 		case kernel.HeaderDelay: // negated, as in RabbitMQ, so that it is not delayed again
 			h.Value = strconv.AppendInt(nil, -m.Delay, 10)
 		case kernel.HeaderTable:
-			h.Value = s.cfg.Tables.WithInteger(h.Value, kernel.HeaderDelay, -m.Delay)
+			h.Value = fieldtable.WithInteger(h.Value, kernel.HeaderDelay, -m.Delay)
 		case kernel.HeaderExpiresAt: // the TTL starts when the message reaches its queue
 			at, _ := strconv.ParseInt(string(h.Value), 10, 64)
 			e.ttl = max(at-now, 0)

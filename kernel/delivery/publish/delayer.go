@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -335,7 +336,7 @@ func (d *delayer) release(m *delayedMessage, now int64, router *dynamic, from to
 	for _, h := range r.Headers {
 		switch h.Key {
 		case kernel.HeaderTable:
-			fields = d.s.cfg.Tables.Fields(h.Value)
+			fields = fieldtable.FieldsOf(h.Value)
 		case kernel.HeaderDedup:
 			if !m.deadLetter { // a dead letter is never a duplicate
 				id = kernel.NewDedupID(h.Value)

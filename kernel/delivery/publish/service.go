@@ -40,7 +40,6 @@ type Config struct {
 	Replies    *directreply.Service
 	Quotas     *quota.Service
 	Alarms     *alarm.Monitor
-	Tables     Tables // nil leaves stored header tables unchanged
 	Discards   *kernel.Discards
 	Now        func() time.Time // nil selects time.Now
 	Logger     zerolog.Logger
@@ -69,9 +68,6 @@ type Service struct {
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	if cfg.Tables == nil {
-		cfg.Tables = noTables{}
-	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}

@@ -17,9 +17,6 @@ func (s *Service) NewShovelPublisher(c *topology.Client, stop <-chan struct{}, d
 	return p
 }
 
-// Fields returns the typed headers in the value of a kernel.HeaderTable, or nil.
-func (s *Service) Fields(table []byte) kernel.Fields { return s.cfg.Tables.Fields(table) }
-
 // ToQueue stores r in one queue or topic and nowhere else, whatever address r has, and without
 // deduplication. The user must be allowed to write to it as a topic, or to reach it through the
 // default exchange. Errors: CodeAccessRefused, CodeNotFound, and those of ToExchange.

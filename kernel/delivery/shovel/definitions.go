@@ -119,7 +119,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	if encoded, err := json.Marshal(&spec); err != nil || len(encoded) > maxSpecBytes {
 		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name, "the definition must be valid JSON of at most %d bytes", maxSpecBytes)
 	}
-	if s.cfg.Protocols == nil {
+	if s.cfg.Remote == nil {
 		return false, kernel.Errorf(kernel.CodeNotImplemented, kindShovel, spec.Name, "this broker has no shovels")
 	}
 	if authorize {

@@ -8,7 +8,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -167,6 +169,9 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 	name, own := sourceQueue(state, spec)
 	if _, g := findQueue(state, e.Tenant, name); g == nil {
 		q := topology.QueueSpec{Name: name, Durable: true}
+		if !kernel.IsShare(name) { // whatever the tenant's default type
+			q.Arguments = fieldtable.Table{{Name: queuesettings.ArgumentPrefix + queuesettings.QueueType, Value: kernel.Classic.String()}}
+		}
 		switch _, exists := c.Topic(cmp.Or(e.Queue, e.Topic)); {
 		case !own:
 			return s.declareQueue(ctx, c, e)
@@ -190,11 +195,15 @@ func (s *Service) declareQueue(ctx context.Context, c *topology.Client, e *Endpo
 	if e.Predeclared {
 		return topology.NoQueue(e.Tenant, e.Queue)
 	}
-	q := topology.QueueSpec{Name: e.Queue, Durable: true, Type: c.DefaultQueueType(e.Queue)}
-	if err := s.cfg.Protocols.QueueSpec(&q, e.Tenant, e.QueueArguments); err != nil {
+	object, err := fieldtable.DecodeObject(e.QueueArguments)
+	if err != nil {
 		return err
 	}
-	_, err := c.DeclareQueue(ctx, q)
+	arguments, err := object.Table()
+	if err != nil {
+		return err
+	}
+	_, err = c.DeclareQueue(ctx, topology.QueueSpec{Name: e.Queue, Durable: true, Arguments: arguments})
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -115,7 +116,7 @@ func (t *localTarget) toExchange(m *Message, token uint64) error {
 	setAddress(&t.record, m.Exchange, m.Key, m.address().ownKey)
 	opt := kernel.PublishOptions{Mandatory: true}
 	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
-		opt.Fields = t.s.cfg.Publish.Fields(table)
+		opt.Fields = fieldtable.FieldsOf(table)
 	}
 	matched, err := t.publisher.ToExchange(m.Exchange, m.Key, &t.record, opt, token)
 	if err == nil && matched == 0 {

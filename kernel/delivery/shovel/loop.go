@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // HeaderPath lists the places that shovels have taken a message from and to, separated by commas.
@@ -73,7 +74,7 @@ func (s *Service) extendPath(m *Message, from, to string, mayReturn bool) (loop 
 	addHeader(&r, HeaderPath, []byte(value))
 	for i := range r.Headers {
 		if h := &r.Headers[i]; h.Key == kernel.HeaderTable && m.View.IsBrokerEncoded() {
-			h.Value = s.cfg.Protocols.WithText(h.Value, HeaderPath, value)
+			h.Value = fieldtable.WithText(h.Value, HeaderPath, value)
 		}
 	}
 	m.View, err = NewView(&r, m.View.IsBrokerEncoded())

@@ -5,7 +5,7 @@
 // suffix and skips nothing. Each runner lives at the leader of one data group, for one term.
 //
 // The package has the sources and targets within the cluster. Those at other brokers come from
-// [Protocols]. The definition of a shovel is in the catalog, and its progress is in the KV state of
+// a [Dialer]. The definition of a shovel is in the catalog, and its progress is in the KV state of
 // its data group; see docs/internals/formats/kv.md.
 package shovel
 

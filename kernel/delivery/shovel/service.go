@@ -2,7 +2,6 @@ package shovel
 
 import (
 	"context"
-	"encoding/json"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,22 +22,14 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// Protocols is what shovels need of the wire protocols. It must be safe for concurrent use, and its
+// Dialer connects to other brokers, as their client. It must be safe for concurrent use, and its
 // errors must not contain passwords.
-type Protocols interface {
+type Dialer interface {
 	// OpenSource connects to a remote source at one of its URIs. The source must not wait once ctx
 	// has ended.
 	OpenSource(ctx context.Context, spec *Spec, uri string, from Resume) (Source, error)
 	// OpenTarget connects to a remote target at one of its URIs.
 	OpenTarget(ctx context.Context, spec *Spec, uri string) (Target, error)
-	// Annotate replaces m.View as Spec.ForwardHeaders, TimestampHeader and Properties say.
-	Annotate(spec *Spec, cluster string, m *Message) error
-	// QueueSpec applies Endpoint.QueueArguments, which may be nil, to q.
-	QueueSpec(q *topology.QueueSpec, tenant string, arguments json.RawMessage) error
-	// Deaths returns the x-death in the value of a kernel.HeaderTable.
-	Deaths(table []byte) []kernel.Death
-	// WithText returns a copy of such a value in which a header is set.
-	WithText(table []byte, name, value string) []byte
 }
 
 // Config holds the dependencies of a Service.
@@ -51,7 +42,7 @@ type Config struct {
 	Topology   *topology.Service
 	Publish    *publish.Service
 	Quotas     *quota.Service
-	Protocols  Protocols // nil leaves only topic routes
+	Remote     Dialer // nil leaves only topic routes
 	ClusterID  func() string
 	Discards   *kernel.Discards
 	Logger     zerolog.Logger
@@ -137,7 +128,7 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 	}
 	state := s.cfg.View.State()
 	for _, spec := range s.specs(state, topology.ShovelPrefix) {
-		if spec.Stopped || spec.Result != nil || s.cfg.Protocols == nil {
+		if spec.Stopped || spec.Result != nil || s.cfg.Remote == nil {
 			continue
 		}
 		add(leader.Job[workerKey]{

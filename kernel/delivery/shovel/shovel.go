@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
@@ -117,7 +118,7 @@ func dial[T any](e *Endpoint, open func(uri string) (T, error)) (opened T, err e
 func (t *shovelTask) openTarget(ctx context.Context) (target Target, err error) {
 	e := &t.spec.Target
 	if e.Remote() {
-		target, err = dial(e, func(uri string) (Target, error) { return t.s.cfg.Protocols.OpenTarget(ctx, t.spec, uri) })
+		target, err = dial(e, func(uri string) (Target, error) { return t.s.cfg.Remote.OpenTarget(ctx, t.spec, uri) })
 	} else {
 		target, err = t.s.openLocalTarget(ctx, t.spec)
 	}
@@ -132,7 +133,7 @@ func (t *shovelTask) openSource(ctx context.Context) (source Source, err error) 
 	e := &t.spec.Source
 	if e.Remote() {
 		source, err = dial(e, func(uri string) (Source, error) {
-			return t.s.cfg.Protocols.OpenSource(ctx, t.spec, uri, Resume{Position: t.progress.Next, Alone: t.progress.Alone})
+			return t.s.cfg.Remote.OpenSource(ctx, t.spec, uri, Resume{Position: t.progress.Next, Alone: t.progress.Alone})
 		})
 	} else {
 		source, err = t.openLocalSource(ctx)
@@ -214,7 +215,7 @@ func (t *shovelTask) prepare(m *Message) {
 	spec, from := t.spec, m.address()
 	m.Invalid = t.setDestination(m, from)
 	if m.Invalid == nil && (spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil) {
-		m.Invalid = t.s.cfg.Protocols.Annotate(spec, t.s.cfg.ClusterID(), m)
+		m.Invalid = annotate(spec, t.s.cfg.ClusterID(), m)
 	}
 	if m.Invalid != nil || !spec.PreventLoops || spec.IsMove() {
 		return
@@ -271,7 +272,7 @@ func (s *Service) lastDeath(v *kernel.View) (kernel.Death, bool) {
 	}
 	deaths := kernel.ReadDeaths(value)
 	if table, ok := reserved(v, kernel.HeaderTable); ok && len(deaths) == 0 {
-		deaths = s.cfg.Protocols.Deaths(table)
+		deaths = amqpmessage.Deaths(table)
 	}
 	if len(deaths) == 0 {
 		return kernel.Death{}, false

@@ -93,7 +93,7 @@ type Spec struct {
 	// PreventLoops records the path of each message in HeaderPath.
 	PreventLoops bool `json:"prevent_loops,omitempty"`
 	// These are RabbitMQ's dest-add-forward-headers, dest-add-timestamp-header and
-	// dest-publish-properties; see Protocols.Annotate.
+	// dest-publish-properties; see annotate.
 	ForwardHeaders  bool            `json:"forward_headers,omitempty"`
 	TimestampHeader bool            `json:"timestamp_header,omitempty"`
 	Properties      json.RawMessage `json:"properties,omitempty"`

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -224,7 +225,7 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 			name == kernel.HeaderDeliveryMode, name == kernel.HeaderRetain, name == kernel.HeaderOrigin:
 			continue
 		case name == kernel.HeaderTable:
-			opt.Fields = t.s.cfg.Publish.Fields(value)
+			opt.Fields = fieldtable.FieldsOf(value)
 		case name == headerRouted:
 			if string(value) == r.Name {
 				return "", opt, errors.New("the record has passed this route before")

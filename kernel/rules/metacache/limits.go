@@ -3,6 +3,7 @@ package metacache
 import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -80,7 +81,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 		l.DeadLetterKey = p.DeadLetterKey
 		l.DeadLetterAuthor = p.DeadLetterAuthor
 	case q != nil:
-		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(policy.Declared(q), q)
+		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound
 		}
@@ -99,7 +100,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 // undeclaredLimits returns the limits that a share group would have as a classic queue.
 func (v *View) undeclaredLimits(t *kernel.Topic, g *catalog.ShareGroup) kernel.Limits {
 	q := &kernel.Queue{Durable: true, Arguments: g.Arguments}
-	return v.policies(t.Tenant).Queue(QueueName(g.Address), kernel.Classic).Limits(policy.Declared(q), q)
+	return v.policies(t.Tenant).Queue(QueueName(g.Address), kernel.Classic).Limits(q)
 }
 
 // Retention returns a topic's effective retention, including its cleanup policy and
@@ -119,13 +120,13 @@ func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
 	switch {
 	case t.Queue != nil:
 		args := t.Queue.Arguments
-		if a := policy.Argument(args, "x-"+policy.DedupWindow); a != nil {
+		if a := queuesettings.Find(args, queuesettings.DedupWindow); a != nil {
 			ms, _ := a.Value.(int64)
 			own.Dedup = policy.Window(ms)
 		}
 		kind = t.Queue.Type
-		age = policy.Argument(args, "x-retention") != nil || t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
-		bytes = policy.Argument(args, "x-retention-bytes") != nil || t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
+		age = queuesettings.Find(args, queuesettings.Retention) != nil || t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
+		bytes = queuesettings.Find(args, queuesettings.RetentionBytes) != nil || t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
 	case t.ExpiresAt.IsZero():
 		return t.Retention
 	}

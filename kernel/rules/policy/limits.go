@@ -1,128 +1,33 @@
 package policy
 
 import (
-	"math"
-	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
-// Limits merges policies into own, the limits of declaration kq. The smaller number
-// wins; otherwise the declaration takes precedence. Settings that the queue type lacks
-// are ignored.
-func (e Effective) Limits(own kernel.Limits, kq *kernel.Queue) kernel.Limits {
-	for _, a := range e.Definition() {
-		if !has(kq.Type, a) {
-			continue
-		}
-		declared := slices.ContainsFunc(kq.Arguments, func(b kernel.Argument) bool { return b.Name == "x-"+a.Name })
-		switch v := a.Value.(type) {
-		case int64:
-			number(&own, a.Name, v, declared)
-		case string:
-			if !declared {
-				e.choice(&own, a.Name, v)
-			}
-		}
+// Limits returns the limits of a declared queue under the policies; see queuesettings.Limits.
+func (e Effective) Limits(q *kernel.Queue) kernel.Limits {
+	author := ""
+	if e.Policy != nil { // operator policies cannot set a dead letter's address
+		author = e.Policy.Author
 	}
-	own.Retry = withDefaults(own.Retry)
-	return own
-}
-
-// has reports whether queues of a type have a setting.
-func has(t kernel.QueueType, a kernel.Argument) bool {
-	switch a.Name {
-	case DeliveryLimit, DeadLetterStrategy:
-		return t == kernel.Quorum
-	case Overflow:
-		return t == kernel.Classic || t == kernel.Quorum && a.Value != "reject-publish-dlx"
-	}
-	return t != kernel.Stream
-}
-
-// number applies a numeric setting; the smaller value wins.
-func number(l *kernel.Limits, name string, v int64, declared bool) {
-	switch name {
-	case MessageTTL:
-		if ttl := Milliseconds(v); l.MessageTTL < 0 || ttl < l.MessageTTL {
-			l.MessageTTL = ttl
-		}
-	case Expires:
-		if expires := Milliseconds(v); l.Expires <= 0 || expires < l.Expires {
-			l.Expires = expires
-		}
-	case ConsumerTimeout:
-		if timeout := Milliseconds(v); l.ConsumerTimeout <= 0 || timeout < l.ConsumerTimeout {
-			l.ConsumerTimeout = timeout
-		}
-	case RetryMin:
-		if delay := Milliseconds(v); !declared || delay < l.Retry.Min {
-			l.Retry.Min = delay
-		}
-	case RetryMax:
-		if delay := Milliseconds(v); !declared || delay < l.Retry.Max {
-			l.Retry.Max = delay
-		}
-	case RetryMultiplier:
-		if !declared || v < l.Retry.Multiplier {
-			l.Retry.Multiplier = v
-		}
-	case MaxLength:
-		l.MaxLength = smaller(l.MaxLength, v)
-	case MaxLengthBytes:
-		l.MaxBytes = smaller(l.MaxBytes, v)
-	case DeliveryLimit:
-		limit := int(max(kernel.Unlimited, min(v, math.MaxInt32)))
-		if !declared || limit >= 0 && (l.DeliveryLimit < 0 || limit < l.DeliveryLimit) {
-			l.DeliveryLimit = limit // it may raise the default of the queue's type
-		}
-	}
-}
-
-// smaller returns the smaller of two limits, of which negative ones are none.
-func smaller(a, b int64) int64 {
-	if a < 0 || b >= 0 && b < a {
-		return b
-	}
-	return a
-}
-
-// Milliseconds makes a duration, cut at the longest there is.
-func Milliseconds(ms int64) time.Duration {
-	return time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
-}
-
-// choice applies a text setting. Operator policies cannot set a dead letter's address.
-func (e Effective) choice(l *kernel.Limits, name, v string) {
-	switch name {
-	case Overflow:
-		l.Overflow, _ = OverflowOf(v)
-	case DeadLetterExchange:
-		l.DeadLetter, l.DeadLetterExchange = true, v
-		l.DeadLetterAuthor = e.Policy.Author
-	case DeadLetterKey:
-		l.DeadLetterKey = &v
-		l.DeadLetterAuthor = e.Policy.Author
-	case RetryType, OrderBy:
-		deliveryText(l, name, v)
-	case DeadLetterStrategy:
-		l.AtLeastOnce = v == "at-least-once"
-	}
+	return queuesettings.Limits(q, e.Definition(), author)
 }
 
 // Retention merges policies into own. age and bytes report which values the declaration
 // set explicitly. The smaller explicit value wins, also for the deduplication window.
 func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Retention {
-	if v, ok := Value(e.Policy, DedupWindow); ok {
-		if ms, _ := v.(int64); own.Dedup == 0 || Milliseconds(ms) < own.Dedup {
+	if v, ok := Value(e.Policy, queuesettings.DedupWindow); ok {
+		if ms, _ := v.(int64); own.Dedup == 0 || queuesettings.Milliseconds(ms) < own.Dedup {
 			own.Dedup = Window(ms)
 		}
 	}
-	if v, ok := Value(e.Policy, RetentionAge); ok {
+	if v, ok := Value(e.Policy, queuesettings.RetentionAge); ok {
 		if ms, _ := v.(int64); ms == 0 {
 			return kernel.Retention{Delete: true, Dedup: own.Dedup}
-		} else if d := Milliseconds(ms); !age || !own.Delete && (own.Age == 0 || d < own.Age) {
+		} else if d := queuesettings.Milliseconds(ms); !age || !own.Delete && (own.Age == 0 || d < own.Age) {
 			if own.Evictable {
 				own.Bytes = 0 // the default size limit must not shorten the requested age
 			}
@@ -131,7 +36,7 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 			own.Evictable = false
 		}
 	}
-	if v, ok := Value(e.Policy, RetentionBytes); ok && !own.Delete {
+	if v, ok := Value(e.Policy, queuesettings.RetentionBytes); ok && !own.Delete {
 		if n, _ := v.(int64); !bytes || own.Bytes == 0 || n < own.Bytes {
 			own.Bytes, own.Evictable = n, false
 		}
@@ -144,10 +49,10 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 func (e Effective) StreamRetention(r kernel.Retention) kernel.Retention {
 	for _, a := range e.Definition() {
 		switch a.Name {
-		case MaxAge:
+		case queuesettings.MaxAge:
 			text, _ := a.Value.(string)
 			r.Age, _ = kernel.ParseAge(text)
-		case MaxLengthBytes:
+		case queuesettings.MaxLengthBytes:
 			n, _ := a.Value.(int64)
 			r.Bytes = max(n, 1) // 0 would mean unlimited
 		}
@@ -160,5 +65,25 @@ func Window(ms int64) time.Duration {
 	if ms == 0 {
 		return -1
 	}
-	return Milliseconds(ms)
+	return queuesettings.Milliseconds(ms)
+}
+
+// LongerRetention returns a retention that keeps every record that a or b keeps.
+func LongerRetention(a, b kernel.Retention) kernel.Retention {
+	if a.Delete {
+		return b
+	}
+	if !b.Delete {
+		a.Age, a.Bytes = widerLimit(a.Age, b.Age), widerLimit(a.Bytes, b.Bytes)
+		a.Evictable = a.Evictable && b.Evictable
+	}
+	return a
+}
+
+// widerLimit returns the larger of two limits, where 0 is unlimited.
+func widerLimit[T ~int64](a, b T) T {
+	if a == 0 || b == 0 {
+		return 0
+	}
+	return max(a, b)
 }

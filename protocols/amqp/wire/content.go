@@ -4,53 +4,36 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
+
+// Properties holds the properties of a content header.
+type Properties = amqpmessage.Properties
 
 // Property flags, in wire order.
 const (
-	HasContentType     uint16 = 1 << 15
-	HasContentEncoding uint16 = 1 << 14
-	HasHeaders         uint16 = 1 << 13
-	HasDeliveryMode    uint16 = 1 << 12
-	HasPriority        uint16 = 1 << 11
-	HasCorrelationID   uint16 = 1 << 10
-	HasReplyTo         uint16 = 1 << 9
-	HasExpiration      uint16 = 1 << 8
-	HasMessageID       uint16 = 1 << 7
-	HasTimestamp       uint16 = 1 << 6
-	HasType            uint16 = 1 << 5
-	HasUserID          uint16 = 1 << 4
-	HasAppID           uint16 = 1 << 3
-	HasClusterID       uint16 = 1 << 2
+	HasContentType     = amqpmessage.HasContentType
+	HasContentEncoding = amqpmessage.HasContentEncoding
+	HasHeaders         = amqpmessage.HasHeaders
+	HasDeliveryMode    = amqpmessage.HasDeliveryMode
+	HasPriority        = amqpmessage.HasPriority
+	HasCorrelationID   = amqpmessage.HasCorrelationID
+	HasReplyTo         = amqpmessage.HasReplyTo
+	HasExpiration      = amqpmessage.HasExpiration
+	HasMessageID       = amqpmessage.HasMessageID
+	HasTimestamp       = amqpmessage.HasTimestamp
+	HasType            = amqpmessage.HasType
+	HasUserID          = amqpmessage.HasUserID
+	HasAppID           = amqpmessage.HasAppID
+	HasClusterID       = amqpmessage.HasClusterID
 
 	reservedFlags uint16 = 1<<1 | 1<<0 // bit 0 would announce more flags; nobody uses them
 )
 
 // ClassBasic is the only class that has content.
 const ClassBasic = 60
-
-// Properties holds the properties of a message. A field is valid only if its flag is
-// set. Byte slices alias the parsed payload.
-type Properties struct {
-	Flags           uint16
-	DeliveryMode    uint8
-	Priority        uint8
-	Timestamp       uint64 // seconds since 1970
-	ContentType     []byte
-	ContentEncoding []byte
-	Headers         []byte // content of the table, without its length
-	CorrelationID   []byte
-	ReplyTo         []byte
-	Expiration      []byte
-	MessageID       []byte
-	Type            []byte
-	UserID          []byte
-	AppID           []byte
-	ClusterID       []byte
-}
-
-// Has reports whether the property with that flag is set.
-func (p *Properties) Has(flag uint16) bool { return p.Flags&flag != 0 }
 
 // ParseHeader parses the payload of a content header frame into p, which then aliases
 // payload. The header table is validated recursively.
@@ -59,12 +42,12 @@ func ParseHeader(payload []byte, p *Properties) (class uint16, bodySize uint64, 
 	class = c.short()
 	c.short() // weight, unused
 	bodySize = c.longlong()
-	p.parse(&c)
+	c.properties(p)
 	if c.err == nil && len(c.rest) != 0 {
 		c.fail("bytes after the properties")
 	}
 	if c.err == nil && p.Has(HasHeaders) {
-		c.err = CheckTable(p.Headers)
+		c.err = fieldtable.Check(p.Headers)
 	}
 	if c.err != nil {
 		return class, bodySize, fmt.Errorf("content header: %w", c.err)
@@ -72,7 +55,7 @@ func ParseHeader(payload []byte, p *Properties) (class uint16, bodySize uint64, 
 	return class, bodySize, nil
 }
 
-func (p *Properties) parse(c *cursor) {
+func (c *cursor) properties(p *Properties) {
 	p.Flags = c.short()
 	if p.Flags&reservedFlags != 0 {
 		c.fail("reserved property flags")
@@ -108,8 +91,8 @@ func (c *cursor) property(set uint16, to *[]byte) {
 	}
 }
 
-// append appends the flags and the properties.
-func (p *Properties) append(b []byte) []byte {
+// appendProperties appends the flags and the properties.
+func appendProperties(b []byte, p *Properties) []byte {
 	b = appendShort(b, p.Flags)
 	b = appendProperty(b, p.Flags&HasContentType, p.ContentType)
 	b = appendProperty(b, p.Flags&HasContentEncoding, p.ContentEncoding)
@@ -144,7 +127,7 @@ func appendProperty(b []byte, set uint16, v []byte) []byte {
 
 // HeaderFrameSize returns an upper bound on the size of the header frame that
 // AppendContent writes, including overhead.
-func (p *Properties) HeaderFrameSize() int {
+func HeaderFrameSize(p *Properties) int {
 	size := FrameOverhead + 2 + 2 + 8 + 2 // class, weight, body size, flags
 	for _, t := range [...]struct {
 		flag uint16
@@ -180,7 +163,7 @@ func AppendContent(b []byte, channel uint16, p *Properties, body []byte, frameMa
 	b, start := beginFrame(b, FrameHeader, channel)
 	b = append(b, 0, ClassBasic, 0, 0)
 	b = binary.BigEndian.AppendUint64(b, uint64(len(body)))
-	b = endFrame(p.append(b), start)
+	b = endFrame(appendProperties(b, p), start)
 	for chunk := frameMax - FrameOverhead; len(body) > 0; {
 		n := min(chunk, len(body))
 		b, start = beginFrame(b, FrameBody, channel)

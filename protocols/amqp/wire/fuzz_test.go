@@ -39,36 +39,8 @@ func FuzzHeader(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if got := p.append(nil); !bytes.Equal(got, payload[12:]) {
+		if got := appendProperties(nil, &p); !bytes.Equal(got, payload[12:]) {
 			t.Fatalf("%x, want %x", got, payload[12:])
-		}
-	})
-}
-
-// FuzzTable: the three readers of tables agree on what is well formed.
-func FuzzTable(f *testing.F) {
-	for _, tc := range tableCases {
-		f.Add(AppendTable(nil, tc.table)[4:])
-	}
-	f.Add(nested('A', 70))
-	f.Fuzz(func(t *testing.T, content []byte) {
-		table, err := ReadTable(content)
-		if checked := CheckTable(content); (checked == nil) != (err == nil) {
-			t.Fatalf("read: %v, checked: %v", err, checked)
-		}
-		if err != nil {
-			return
-		}
-		n := 0
-		w := WalkTable(content)
-		for w.Next() {
-			n++
-		}
-		if w.Err() != nil || n != len(table) {
-			t.Fatalf("walked %d of %d: %v", n, len(table), w.Err())
-		}
-		if again, err := ReadTable(AppendTable(nil, table)[4:]); err != nil || !equalTables(again, table) {
-			t.Fatalf("round trip = %v, %v; want the original table", again, err)
 		}
 	})
 }

@@ -383,7 +383,7 @@ func (m *ConnectionStart) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionStart))
 	b = appendOctet(b, m.VersionMajor)
 	b = appendOctet(b, m.VersionMinor)
-	b = AppendTable(b, m.ServerProperties)
+	b = appendTable(b, m.ServerProperties)
 	b = appendLongstr(b, m.Mechanisms)
 	b = appendLongstr(b, m.Locales)
 	return b
@@ -409,7 +409,7 @@ func (m *ConnectionStartOk) read(c *cursor) {
 
 func (m *ConnectionStartOk) append(b []byte) []byte {
 	b = appendLong(b, uint32(IDConnectionStartOk))
-	b = AppendTable(b, m.ClientProperties)
+	b = appendTable(b, m.ClientProperties)
 	b = appendShortstr(b, m.Mechanism)
 	b = appendLongstr(b, m.Response)
 	b = appendShortstr(b, m.Locale)
@@ -842,7 +842,7 @@ func (m *ExchangeDeclare) append(b []byte) []byte {
 	b = appendShortstr(b, m.Exchange)
 	b = appendShortstr(b, m.Type)
 	b = appendBits(b, m.Passive, m.Durable, m.AutoDelete, m.Internal, m.NoWait)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 
@@ -929,7 +929,7 @@ func (m *ExchangeBind) append(b []byte) []byte {
 	b = appendShortstr(b, m.Source)
 	b = appendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.NoWait)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 
@@ -976,7 +976,7 @@ func (m *ExchangeUnbind) append(b []byte) []byte {
 	b = appendShortstr(b, m.Source)
 	b = appendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.NoWait)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 
@@ -1025,7 +1025,7 @@ func (m *QueueDeclare) append(b []byte) []byte {
 	b = appendShort(b, 0)
 	b = appendShortstr(b, m.Queue)
 	b = appendBits(b, m.Passive, m.Durable, m.Exclusive, m.AutoDelete, m.NoWait)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 
@@ -1082,7 +1082,7 @@ func (m *QueueBind) append(b []byte) []byte {
 	b = appendShortstr(b, m.Exchange)
 	b = appendShortstr(b, m.RoutingKey)
 	b = appendBits(b, m.NoWait)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 
@@ -1213,7 +1213,7 @@ func (m *QueueUnbind) append(b []byte) []byte {
 	b = appendShortstr(b, m.Queue)
 	b = appendShortstr(b, m.Exchange)
 	b = appendShortstr(b, m.RoutingKey)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 
@@ -1302,7 +1302,7 @@ func (m *BasicConsume) append(b []byte) []byte {
 	b = appendShortstr(b, m.Queue)
 	b = appendShortstr(b, m.ConsumerTag)
 	b = appendBits(b, m.NoLocal, m.NoAck, m.Exclusive, m.NoWait)
-	b = AppendTable(b, m.Arguments)
+	b = appendTable(b, m.Arguments)
 	return b
 }
 

@@ -1,5 +1,5 @@
 // Package wire is the pure codec of AMQP 0-9-1 in RabbitMQ's dialect: frames,
-// methods, content headers and field tables, both ways. It does no I/O of its
+// methods and content headers, both ways. It does no I/O of its
 // own (FrameReader reads from what it is given), keeps no state, and no input
 // makes it panic. Every length is checked before anything is allocated.
 //
@@ -15,6 +15,8 @@ import (
 	"math"
 	"unicode/utf8"
 	"unsafe"
+
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 //go:generate go run ./gen spec.txt methods_gen.go
@@ -24,7 +26,7 @@ const ProtocolHeader = "AMQP\x00\x00\x09\x01"
 
 // ErrSyntax is wrapped by every payload error: wrong length, a name that is not UTF-8,
 // an unknown type tag or excessive nesting.
-var ErrSyntax = errors.New("malformed payload")
+var ErrSyntax = fieldtable.ErrSyntax
 
 // ErrUnknownMethod is returned by ReadMethod for an unknown method ID.
 var ErrUnknownMethod = errors.New("unknown method")

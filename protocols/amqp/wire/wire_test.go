@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"math"
 	"reflect"
 	"strings"
 	"testing"
@@ -25,7 +24,7 @@ var methodCases = []struct {
 	{"connection.close", 0, &ConnectionClose{ReplyCode: 320, ReplyText: "bye", ClassID: 60, MethodID: 40},
 		"01 0000 0000000e 000a0032 0140 03 627965 003c 0028 ce"},
 	{"connection.start-ok", 0, &ConnectionStartOk{
-		ClientProperties: Table{{"product", "x"}}, Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US"},
+		ClientProperties: Table{{Name: "product", Value: "x"}}, Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US"},
 		"01 0000 00000032 000a000b 0000000e 07 70726f64756374 53 00000001 78" +
 			" 05 504c41494e 0000000c 00 6775657374 00 6775657374 05 656e5f5553 ce"},
 	{"channel.open", 1, &ChannelOpen{}, "01 0001 00000005 0014000a 00 ce"},
@@ -34,7 +33,7 @@ var methodCases = []struct {
 	{"exchange.declare", 1, &ExchangeDeclare{Exchange: "x", Type: "topic", Durable: true, Internal: true},
 		"01 0001 00000013 0028000a 0000 01 78 05 746f706963 0a 00000000 ce"},
 	{"exchange.unbind-ok", 1, &ExchangeUnbindOk{}, "01 0001 00000004 00280033 ce"},
-	{"queue.declare", 1, &QueueDeclare{Queue: "q", Passive: true, AutoDelete: true, NoWait: true, Arguments: Table{{"x", int32(-1)}}},
+	{"queue.declare", 1, &QueueDeclare{Queue: "q", Passive: true, AutoDelete: true, NoWait: true, Arguments: Table{{Name: "x", Value: int32(-1)}}},
 		"01 0001 00000014 0032000a 0000 01 71 19 00000007 01 78 49 ffffffff ce"},
 	{"queue.declare-ok", 1, &QueueDeclareOk{Queue: "q", MessageCount: 3, ConsumerCount: 2},
 		"01 0001 0000000e 0032000b 01 71 00000003 00000002 ce"},
@@ -135,116 +134,10 @@ func fill(v reflect.Value) {
 		case reflect.Bool:
 			f.SetBool(i%2 == 0)
 		case reflect.Slice:
-			f.Set(reflect.ValueOf(Table{{"k", int64(5)}}))
+			f.Set(reflect.ValueOf(Table{{Name: "k", Value: int64(5)}}))
 		default:
 			f.SetUint(uint64(i + 1))
 		}
-	}
-}
-
-var tableCases = []struct {
-	name  string
-	table Table
-	wire  string
-}{
-	{"empty", nil, "00000000"},
-	{"bool", Table{{"a", true}, {"b", false}}, "00000008 0161 74 01 0162 74 00"},
-	{"signed", Table{{"a", int8(-1)}, {"b", int16(-2)}, {"c", int32(-3)}, {"d", int64(-4)}},
-		"0000001b 0161 62 ff 0162 73 fffe 0163 49 fffffffd 0164 6c fffffffffffffffc"},
-	{"unsigned", Table{{"a", uint8(255)}, {"b", uint16(65535)}, {"c", uint32(1)}},
-		"00000010 0161 42 ff 0162 75 ffff 0163 69 00000001"},
-	{"float", Table{{"a", float32(1.5)}, {"b", float64(-2)}}, "00000012 0161 66 3fc00000 0162 64 c000000000000000"},
-	{"decimal", Table{{"a", Decimal{2, 314}}}, "00000008 0161 44 02 0000013a"},
-	{"text", Table{{"a", "é"}, {"b", []byte{0, 255}}}, "00000012 0161 53 00000002 c3a9 0162 78 00000002 00ff"},
-	{"time", Table{{"a", Timestamp(1)}}, "0000000b 0161 54 0000000000000001"},
-	{"void", Table{{"a", nil}}, "00000003 0161 56"},
-	{"nested", Table{{"a", Array{true, Table{{"b", "c"}}}}, {"a", Table{}}},
-		"00000021 0161 41 00000012 74 01 46 00000008 0162 53 00000001 63" + " 0161 46 00000000"},
-}
-
-func TestTables(t *testing.T) {
-	for _, tc := range tableCases {
-		t.Run(tc.name, func(t *testing.T) {
-			want := unhex(t, tc.wire)
-			if tc.name == "nested" { // its lengths are checked by decoding it
-				want = AppendTable(nil, tc.table)
-			}
-			if got := AppendTable(nil, tc.table); !bytes.Equal(got, want) {
-				t.Errorf("encoded %x\nwant    %x", got, want)
-			}
-			got, err := ReadTable(want[4:])
-			if err != nil || !equalTables(got, tc.table) {
-				t.Errorf("decoded %#v, %v", got, err)
-			}
-			if err := CheckTable(want[4:]); err != nil {
-				t.Errorf("checked: %v", err)
-			}
-			walked := 0
-			w := WalkTable(want[4:])
-			for w.Next() {
-				if string(w.Name) != tc.table[walked].Name {
-					t.Errorf("walked to %q", w.Name)
-				}
-				walked++
-			}
-			if walked != len(tc.table) || w.Err() != nil {
-				t.Errorf("walked %d, %v", walked, w.Err())
-			}
-		})
-	}
-	if got, err := ReadTable(unhex(t, "0161 4c ffffffffffffffff")); err != nil || got[0].Value != int64(-1) {
-		t.Errorf("tag L: %v, %v", got, err)
-	}
-}
-
-func equalTables(a, b Table) bool { return bytes.Equal(AppendTable(nil, a), AppendTable(nil, b)) }
-
-func nested(kind byte, depth int) []byte {
-	var b []byte
-	for range depth {
-		inner := b
-		b = nil
-		if kind == 'F' {
-			b = append(b, 1, 'k')
-		}
-		b = appendLongstr(append(b, kind), inner)
-	}
-	if kind == 'A' {
-		b = append([]byte{1, 'k'}, b...)
-	}
-	return b
-}
-
-func TestHostileTables(t *testing.T) {
-	many := bytes.Repeat([]byte{0, 'V'}, 60_000)
-	cases := []struct {
-		name    string
-		content []byte
-		ok      bool
-	}{
-		{"table 63 deep", nested('F', MaxDepth-1), true},
-		{"table 64 deep", nested('F', MaxDepth), false},
-		{"table 10,000 deep", nested('F', 10_000), false},
-		{"array 63 deep", nested('A', MaxDepth-1), true},
-		{"array 10,000 deep", nested('A', 10_000), false},
-		{"many keys of one name", many, true},
-		{"name past the end", []byte{5, 'a'}, false},
-		{"no value", []byte{1, 'a'}, false},
-		{"unknown tag", []byte{1, 'a', 'Z'}, false},
-		{"length past the end", []byte{1, 'a', 'S', 0xff, 0xff, 0xff, 0xff}, false},
-		{"inner table longer than the outer", []byte{1, 'a', 'F', 0, 0, 0, 9, 0, 'V'}, false},
-		{"inner value past the inner end", []byte{1, 'a', 'F', 0, 0, 0, 3, 0, 'I', 0, 0, 0, 0}, false},
-	}
-	for _, tc := range cases {
-		t.Run(tc.name, func(t *testing.T) {
-			_, err := ReadTable(tc.content)
-			if (err == nil) != tc.ok || (err != nil && !errors.Is(err, ErrSyntax)) {
-				t.Errorf("read: %v", err)
-			}
-			if err := CheckTable(tc.content); (err == nil) != tc.ok {
-				t.Errorf("checked: %v", err)
-			}
-		})
 	}
 }
 
@@ -291,13 +184,5 @@ func TestCodes(t *testing.T) {
 	}
 	if Code(299).String() != "299" || NotFound.String() != "NOT_FOUND" {
 		t.Error("Code.String: want the name of a known code and the number of an unknown one")
-	}
-}
-
-func TestFloatsKeepTheirBits(t *testing.T) {
-	b := AppendTable(nil, Table{{"n", math.NaN()}, {"i", math.Inf(-1)}})
-	got, err := ReadTable(b[4:])
-	if err != nil || !equalTables(got, Table{{"n", math.NaN()}, {"i", math.Inf(-1)}}) {
-		t.Errorf("round trip = %v, %v; want NaN and -Inf", got, err)
 	}
 }

@@ -97,7 +97,7 @@ var goTypes = map[string]string{
 // cursor method that reads, and function that appends, a value of each type.
 var (
 	readers   = map[string]string{"octet": "octet", "short": "short", "long": "long", "longlong": "longlong", "shortstr": "shortstr", "longstr": "longstr", "table": "table"}
-	appenders = map[string]string{"octet": "appendOctet", "short": "appendShort", "long": "appendLong", "longlong": "appendLonglong", "shortstr": "appendShortstr", "longstr": "appendLongstr", "table": "AppendTable"}
+	appenders = map[string]string{"octet": "appendOctet", "short": "appendShort", "long": "appendLong", "longlong": "appendLonglong", "shortstr": "appendShortstr", "longstr": "appendLongstr", "table": "appendTable"}
 	zeros     = map[string]string{"octet": "0", "short": "0", "long": "0", "longlong": "0", "shortstr": `""`, "longstr": `""`, "table": "nil"}
 )
 

@@ -1,9 +1,12 @@
-package wire
+package fieldtable
 
-import "fmt"
+import (
+	"encoding/binary"
+	"fmt"
+)
 
 // Walk steps over the content of a table in place: no copy, no allocation.
-// It does not look into nested values; CheckTable does.
+// It does not look into nested values; Check does.
 //
 //	for w := WalkTable(content); w.Next(); {
 //		use(w.Name, w.Tag, w.Value)
@@ -65,8 +68,8 @@ func (c *cursor) skip(tag byte) []byte {
 	}
 }
 
-// CheckTable validates an encoded table recursively, without allocating.
-func CheckTable(content []byte) error {
+// Check validates an encoded table recursively, without allocating.
+func Check(content []byte) error {
 	c := cursor{rest: content}
 	c.check('F', 1)
 	return c.err
@@ -109,12 +112,12 @@ func AppendBytesField[N string | []byte](b []byte, name N, value []byte) []byte 
 // AppendBoolField appends a table entry with a boolean value.
 func AppendBoolField[N string | []byte](b []byte, name N, value bool) []byte {
 	b = appendShortstr(b, name)
-	return appendBits(append(b, 't'), value)
+	return appendBool(b, value)
 }
 
 // AppendLongField appends a table entry with a 64 bit integer.
 func AppendLongField[N string | []byte](b []byte, name N, value int64) []byte {
-	return appendLonglong(append(appendShortstr(b, name), 'l'), uint64(value))
+	return binary.BigEndian.AppendUint64(append(appendShortstr(b, name), 'l'), uint64(value))
 }
 
 // AppendVoidField appends a table entry without value.

@@ -1,4 +1,4 @@
-package amqp
+package amqpmessage
 
 import (
 	"bytes"
@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // An MQTT 5 request reaches AMQP consumers with a reply_to that stands for its Response
@@ -18,17 +18,17 @@ const binaryCorrelationPrefix = "base64:"
 
 // offerReply sets reply_to and correlation_id for a request with a Response Topic. It
 // reports whether it set correlation_id.
-func (e *encoder) offerReply() bool {
+func (e *Reader) offerReply() bool {
 	// An AMQP publisher's message is delivered as published.
-	if e.responseTopic == nil || e.props.Has(wire.HasReplyTo) || e.hasExchange && e.deaths == nil {
+	if e.responseTopic == nil || e.Properties.Has(HasReplyTo) || e.hasExchange && e.deaths == nil {
 		return false
 	}
 	key, ok := kernel.ReplyKeyOfTopic(alias(e.responseTopic))
 	if !ok {
 		return false
 	}
-	e.props.Flags |= wire.HasReplyTo
-	e.props.ReplyTo = bytesOf(key)
+	e.Properties.Flags |= HasReplyTo
+	e.Properties.ReplyTo = bytesOf(key)
 
 	id := e.correlation
 	isText := utf8.Valid(id) && bytes.IndexByte(id, 0) < 0 && !bytes.HasPrefix(id, bytesOf(binaryCorrelationPrefix))
@@ -37,8 +37,8 @@ func (e *encoder) offerReply() bool {
 	}
 	start := len(e.text)
 	e.text = base64.RawURLEncoding.AppendEncode(append(e.text, binaryCorrelationPrefix...), id)
-	e.props.Flags |= wire.HasCorrelationID
-	e.props.CorrelationID = e.text[start:len(e.text):len(e.text)]
+	e.Properties.Flags |= HasCorrelationID
+	e.Properties.CorrelationID = e.text[start:len(e.text):len(e.text)]
 	if !utf8.Valid(id) {
 		e.field(headerCorrelation, id)
 	}
@@ -48,9 +48,9 @@ func (e *encoder) offerReply() bool {
 // restoreCorrelation turns the correlation_id of a reply back into the Correlation Data of
 // the request. A service can return data that is too long for the property in the header
 // x-correlation-id.
-func (b *builder) restoreCorrelation() {
-	for i := range b.record.Headers {
-		h := &b.record.Headers[i]
+func (b *Builder) restoreCorrelation() {
+	for i := range b.Record.Headers {
+		h := &b.Record.Headers[i]
 		if h.Key != kernel.HeaderCorrelationID {
 			continue
 		}
@@ -61,7 +61,7 @@ func (b *builder) restoreCorrelation() {
 		}
 		return
 	}
-	for w := wire.WalkTable(b.fields); w.Next(); {
+	for w := fieldtable.WalkTable(b.fields); w.Next(); {
 		if string(w.Name) == headerCorrelation && (w.Tag == 'S' || w.Tag == 'x') {
 			b.add(kernel.HeaderCorrelationID, w.Value)
 			return

@@ -1,7 +1,7 @@
-package amqp
+package amqpmessage
 
 import (
-	"encoding/binary"
+	"fmt"
 	"math"
 	"strconv"
 	"strings"
@@ -10,10 +10,12 @@ import (
 	"unsafe"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
-// docs/reference/properties.md specifies how message properties map to record headers.
+// ReplyToQueue is the pseudo-queue that stands for a channel's direct reply-to address.
+const ReplyToQueue = "amq.rabbitmq.reply-to"
 
 const (
 	headerCC          = "CC"
@@ -35,17 +37,17 @@ const (
 var textProperties = [...]struct {
 	flag uint16
 	name string
-	of   func(*wire.Properties) *[]byte
+	of   func(*Properties) *[]byte
 }{
-	{wire.HasContentType, kernel.HeaderContentType, func(p *wire.Properties) *[]byte { return &p.ContentType }},
-	{wire.HasContentEncoding, kernel.HeaderContentEncoding, func(p *wire.Properties) *[]byte { return &p.ContentEncoding }},
-	{wire.HasCorrelationID, kernel.HeaderCorrelationID, func(p *wire.Properties) *[]byte { return &p.CorrelationID }},
-	{wire.HasReplyTo, kernel.HeaderReplyTo, func(p *wire.Properties) *[]byte { return &p.ReplyTo }},
-	{wire.HasMessageID, kernel.HeaderMessageID, func(p *wire.Properties) *[]byte { return &p.MessageID }},
-	{wire.HasType, kernel.HeaderType, func(p *wire.Properties) *[]byte { return &p.Type }},
-	{wire.HasUserID, kernel.HeaderUserID, func(p *wire.Properties) *[]byte { return &p.UserID }},
-	{wire.HasAppID, kernel.HeaderAppID, func(p *wire.Properties) *[]byte { return &p.AppID }},
-	{wire.HasClusterID, kernel.HeaderClusterID, func(p *wire.Properties) *[]byte { return &p.ClusterID }},
+	{HasContentType, kernel.HeaderContentType, func(p *Properties) *[]byte { return &p.ContentType }},
+	{HasContentEncoding, kernel.HeaderContentEncoding, func(p *Properties) *[]byte { return &p.ContentEncoding }},
+	{HasCorrelationID, kernel.HeaderCorrelationID, func(p *Properties) *[]byte { return &p.CorrelationID }},
+	{HasReplyTo, kernel.HeaderReplyTo, func(p *Properties) *[]byte { return &p.ReplyTo }},
+	{HasMessageID, kernel.HeaderMessageID, func(p *Properties) *[]byte { return &p.MessageID }},
+	{HasType, kernel.HeaderType, func(p *Properties) *[]byte { return &p.Type }},
+	{HasUserID, kernel.HeaderUserID, func(p *Properties) *[]byte { return &p.UserID }},
+	{HasAppID, kernel.HeaderAppID, func(p *Properties) *[]byte { return &p.AppID }},
+	{HasClusterID, kernel.HeaderClusterID, func(p *Properties) *[]byte { return &p.ClusterID }},
 }
 
 // isPropertyName reports whether name is reserved for a property, so that an
@@ -60,17 +62,19 @@ func isPropertyName(name string) bool {
 	return kernel.IsDeathHeader(name) // clients must not forge dead-letter history
 }
 
-// builder converts AMQP messages to records, reusing its buffers. The record aliases
-// the message.
-type builder struct {
-	record     kernel.Record
-	now        int64    // arrival time in Unix milliseconds, 0 = read the clock
-	text       []byte   // storage for generated header names and values
-	keys       []string // CC and BCC routing keys
-	returned   func()   // see kernel.PublishOptions.Returned
-	fields     []byte   // content of the header table, aliased
-	id         []byte   // deduplication id, nil = none
-	withoutBCC []byte   // the header table without BCC
+// Builder converts messages to records, reusing its buffers. The zero value is ready to use. It is
+// not safe for concurrent use.
+type Builder struct {
+	// Record is the last message that was built, which it aliases.
+	Record kernel.Record
+	// Now is the arrival time of the next message in Unix milliseconds. 0 reads the clock.
+	Now int64
+
+	text       []byte             // storage for generated header names and values
+	keys       []string           // CC and BCC routing keys
+	fields     fieldtable.Encoded // content of the header table, aliased
+	id         []byte             // deduplication id, nil = none
+	withoutBCC []byte             // the header table without BCC
 	// retain is set if the message must also become an MQTT retained message. mayRetain is
 	// set for amq.topic, the only exchange that allows this.
 	retain, mayRetain bool
@@ -80,18 +84,18 @@ type builder struct {
 // string is in use.
 func alias(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// Limits on the buffers that a builder or encoder keeps between messages: a header
+// Limits on the buffers that a Builder or Reader keeps between messages: a header
 // count and a size in bytes.
 const (
 	keptHeaders = 256
 	keptText    = 16 << 10
 )
 
-// trim frees buffers that a message with many headers enlarged. It invalidates the
+// Trim frees buffers that a message with many headers enlarged. It invalidates the
 // record.
-func (b *builder) trim() {
-	if cap(b.record.Headers) > keptHeaders {
-		b.record.Headers = nil
+func (b *Builder) Trim() {
+	if cap(b.Record.Headers) > keptHeaders {
+		b.Record.Headers = nil
 	}
 	if cap(b.keys) > keptHeaders {
 		b.keys = nil
@@ -113,38 +117,52 @@ func bytesOf(s string) []byte {
 	return unsafe.Slice(unsafe.StringData(s), len(s))
 }
 
-func (b *builder) add(name string, value []byte) {
-	b.record.Headers = append(b.record.Headers, kernel.Header{Key: name, Value: value})
+func (b *Builder) add(name string, value []byte) {
+	b.Record.Headers = append(b.Record.Headers, kernel.Header{Key: name, Value: value})
 }
 
 // number formats n in b.text. Earlier results stay valid when b.text grows.
-func (b *builder) number(n int64) []byte {
+func (b *Builder) number(n int64) []byte {
 	start := len(b.text)
 	b.text = strconv.AppendInt(b.text, n, 10)
 	return b.text[start:len(b.text):len(b.text)]
 }
 
-// build converts a message to b.record.
-func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, user string) error {
+// Keys returns the CC and BCC routing keys of the last message.
+func (b *Builder) Keys() []string { return b.keys }
+
+// Retain reports whether the last message must also become an MQTT retained message.
+func (b *Builder) Retain() bool { return b.retain }
+
+// SetOptions sets the routing keys, typed headers and deduplication ID of the last message in opt.
+func (b *Builder) SetOptions(opt *kernel.PublishOptions) {
+	opt.Keys = b.keys
+	opt.Fields = &b.fields
+	opt.ID = kernel.NewDedupID(b.id)
+}
+
+// Build converts a message to b.Record, and removes BCC from the valid header table in p. user is
+// the only value that the user-id property may have. Errors: CodePrecondition.
+func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user string) error {
 	b.text = b.text[:0]
 	b.keys = b.keys[:0]
 	b.fields = nil
 	b.id = nil
-	b.retain, b.mayRetain = false, m.Exchange == kernel.ExchangeTopic
-	address, isReply := m.RoutingKey, false
-	if topic, ok := kernel.TopicOfReplyKey(address); ok && m.Exchange == kernel.ExchangeDefault {
+	b.retain, b.mayRetain = false, exchange == kernel.ExchangeTopic
+	address, isReply := key, false
+	if topic, ok := kernel.TopicOfReplyKey(address); ok && exchange == kernel.ExchangeDefault {
 		address, isReply = topic, true
 	}
-	b.record = kernel.Record{Key: bytesOf(address), Value: body, Headers: b.record.Headers[:0]}
+	b.Record = kernel.Record{Key: bytesOf(address), Value: body, Headers: b.Record.Headers[:0]}
 	if body == nil {
-		b.record.Value = []byte{} // null would be a tombstone
+		b.Record.Value = []byte{} // null would be a tombstone
 	}
-	b.add(kernel.HeaderExchange, bytesOf(m.Exchange))
+	b.add(kernel.HeaderExchange, bytesOf(exchange))
 	if err := checkProperties(p, user); err != nil {
 		return err
 	}
 	switch {
-	case !p.Has(wire.HasDeliveryMode):
+	case !p.Has(HasDeliveryMode):
 		b.add(kernel.HeaderQoS, []byte{})
 	case p.DeliveryMode != deliveryPersistent:
 		b.add(kernel.HeaderQoS, bytesOf("0"))
@@ -157,14 +175,14 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 			b.add(t.name, *t.of(p))
 		}
 	}
-	if p.Has(wire.HasPriority) {
+	if p.Has(HasPriority) {
 		b.add(kernel.HeaderPriority, b.number(int64(p.Priority)))
 	}
 	b.timestamp(p)
 	if err := b.expiration(p); err != nil {
 		return err
 	}
-	if p.Has(wire.HasHeaders) {
+	if p.Has(HasHeaders) {
 		if err := b.table(p, address); err != nil {
 			return err
 		}
@@ -176,25 +194,25 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 }
 
 // checkProperties validates reply-to and user-id.
-func checkProperties(p *wire.Properties, user string) error {
-	if p.Has(wire.HasReplyTo) && string(p.ReplyTo) == replyToQueue { // not replaced: there is no reply consumer
-		return exceptionf(wire.PreconditionFailed, "fast reply consumer does not exist")
+func checkProperties(p *Properties, user string) error {
+	if p.Has(HasReplyTo) && string(p.ReplyTo) == ReplyToQueue { // not replaced: there is no reply consumer
+		return invalid("fast reply consumer does not exist")
 	}
-	if p.Has(wire.HasUserID) && string(p.UserID) != user {
-		return exceptionf(wire.PreconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p.UserID, user)
+	if p.Has(HasUserID) && string(p.UserID) != user {
+		return invalid("user_id property set to '%s' but authenticated user was '%s'", p.UserID, user)
 	}
 	return nil
 }
 
-func (b *builder) timestamp(p *wire.Properties) {
-	if !p.Has(wire.HasTimestamp) {
-		b.record.Timestamp = b.arrivalTime()
+func (b *Builder) timestamp(p *Properties) {
+	if !p.Has(HasTimestamp) {
+		b.Record.Timestamp = b.arrivalTime()
 		return
 	}
 	if p.Timestamp <= maxTimestamp {
-		b.record.Timestamp = int64(p.Timestamp) * 1000
+		b.Record.Timestamp = int64(p.Timestamp) * 1000
 	} else {
-		b.record.Timestamp = b.arrivalTime()
+		b.Record.Timestamp = b.arrivalTime()
 	}
 	start := len(b.text)
 	b.text = strconv.AppendUint(b.text, p.Timestamp, 10)
@@ -202,22 +220,22 @@ func (b *builder) timestamp(p *wire.Properties) {
 }
 
 // arrivalTime returns the record timestamp for a message without a timestamp property.
-func (b *builder) arrivalTime() int64 {
-	if b.now != 0 {
-		return b.now
+func (b *Builder) arrivalTime() int64 {
+	if b.Now != 0 {
+		return b.Now
 	}
 	return time.Now().UnixMilli()
 }
 
 // expiration stores the expiration property and the deadline that it implies.
-func (b *builder) expiration(p *wire.Properties) error {
-	if !p.Has(wire.HasExpiration) {
+func (b *Builder) expiration(p *Properties) error {
+	if !p.Has(HasExpiration) {
 		return nil
 	}
 	ttl, err := strconv.ParseUint(strings.TrimPrefix(alias(p.Expiration), "+"), 10, 64)
-	if err != nil || ttl > maxTTL {
+	if err != nil || ttl > queuesettings.MaxTTL {
 		text := strings.ToValidUTF8(string(p.Expiration), "?")
-		return exceptionf(wire.PreconditionFailed, "invalid expiration '%s': %s", text, expirationError(text))
+		return invalid("invalid expiration '%s': %s", text, expirationError(text))
 	}
 	b.add(kernel.HeaderExpiresAt, b.number(kernel.Millis()+int64(ttl)))
 	b.add(kernel.HeaderTTL, p.Expiration)
@@ -232,28 +250,28 @@ func expirationError(text string) string {
 	case len(digits) == len(rest) || len(text)-len(digits) > 1:
 		return "no_integer"
 	case rest != "":
-		return sprintf("{leftover_string,%q}", rest)
+		return fmt.Sprintf("{leftover_string,%q}", rest)
 	case text[0] == '-':
-		return sprintf("{value_negative,%s}", text)
+		return fmt.Sprintf("{value_negative,%s}", text)
 	}
-	return sprintf("{value_too_large,%s}", text)
+	return fmt.Sprintf("{value_too_large,%s}", text)
 }
 
 // table stores each header that has a text form as a record header. It also stores the
 // encoded table if those headers could not reproduce it exactly. It removes BCC, also
 // from p.
-func (b *builder) table(p *wire.Properties, routingKey string) error {
+func (b *Builder) table(p *Properties, routingKey string) error {
 	content, err := b.extractCC(p.Headers)
 	if err != nil {
 		return err
 	}
 	p.Headers, b.fields = content, content
 	exact := len(content) == 0
-	for w := wire.WalkTable(content); w.Next(); {
+	for w := fieldtable.WalkTable(content); w.Next(); {
 		name := alias(w.Name)
 		switch {
 		case name == kernel.HeaderKey && w.Tag == 'S':
-			b.record.Key = w.Value
+			b.Record.Key = w.Value
 			exact = true
 			continue
 		case name == headerRetain && b.mayRetain && isTrue(w.Tag, w.Value):
@@ -272,7 +290,7 @@ func (b *builder) table(p *wire.Properties, routingKey string) error {
 			b.id = text // a number and its text are the same ID
 		}
 	}
-	if string(b.record.Key) != routingKey {
+	if string(b.Record.Key) != routingKey {
 		b.add(kernel.HeaderRoute, bytesOf(routingKey))
 	}
 	if exact {
@@ -287,7 +305,7 @@ func isTrue(tag byte, v []byte) bool {
 }
 
 // storedName returns the record header name for an application header.
-func (b *builder) storedName(name string) string {
+func (b *Builder) storedName(name string) string {
 	if !isPropertyName(name) && !strings.HasPrefix(name, kernel.HeaderReserved) {
 		return name
 	}
@@ -298,7 +316,7 @@ func (b *builder) storedName(name string) string {
 
 // valueText returns the text form of a field. ok is false if it has none; plain
 // reports whether the field can be restored from the text.
-func (b *builder) valueText(tag byte, v []byte) (text []byte, ok, plain bool) {
+func (b *Builder) valueText(tag byte, v []byte) (text []byte, ok, plain bool) {
 	switch tag {
 	case 'S':
 		valid := utf8.Valid(v)
@@ -358,9 +376,9 @@ var tagNames = map[byte]string{
 // extractCC collects the additional routing keys from the CC and BCC headers. It
 // returns the table without BCC, which consumers must not see, and without the identity
 // headers, which only the broker sets.
-func (b *builder) extractCC(content []byte) ([]byte, error) {
+func (b *Builder) extractCC(content []byte) ([]byte, error) {
 	secret := false
-	for w := wire.WalkTable(content); w.Next(); {
+	for w := fieldtable.WalkTable(content); w.Next(); {
 		name := alias(w.Name)
 		if name != headerCC && name != headerBCC {
 			secret = secret || kernel.IsPublisherHeader(name)
@@ -370,7 +388,7 @@ func (b *builder) extractCC(content []byte) ([]byte, error) {
 		if w.Tag != 'A' {
 			return nil, badHeaderType(name, w.Tag)
 		}
-		for a := wire.WalkArray(w.Value); a.Next(); {
+		for a := fieldtable.WalkArray(w.Value); a.Next(); {
 			if a.Tag == 'S' { // RabbitMQ ignores other elements
 				b.keys = append(b.keys, alias(a.Value))
 			}
@@ -379,115 +397,35 @@ func (b *builder) extractCC(content []byte) ([]byte, error) {
 	if !secret {
 		return content, nil
 	}
-	b.withoutBCC = keepFields(append(b.withoutBCC[:0], content...), func(name, _ []byte) bool {
+	b.withoutBCC = fieldtable.Keep(append(b.withoutBCC[:0], content...), func(name, _ []byte) bool {
 		return string(name) != headerBCC && !kernel.IsPublisherHeader(alias(name))
 	})
 	return b.withoutBCC, nil
 }
 
 func badHeaderType(header string, tag byte) error {
-	return exceptionf(wire.PreconditionFailed, "invalid message: {unacceptable_type_in_header,%q,%s}", header, tagNames[tag])
+	return invalid("invalid message: {unacceptable_type_in_header,%q,%s}", header, tagNames[tag])
 }
 
-// AppendFields implements kernel.Fields. It appends the headers of the last message
-// built.
-func (b *builder) AppendFields(dst []kernel.Field) []kernel.Field {
-	for w := wire.WalkTable(b.fields); w.Next(); {
-		f := kernel.Field{Name: alias(w.Name)}
-		switch w.Tag {
-		case 'V':
-		case 'S', 'x':
-			f.Kind, f.Text = kernel.FieldText, alias(w.Value)
-		case 't':
-			f.Kind = kernel.FieldBool
-			if w.Value[0] != 0 {
-				f.Bits = 1
-			}
-		case 'f':
-			f.Kind, f.Bits = kernel.FieldFloat, math.Float64bits(float64(math.Float32frombits(binary.BigEndian.Uint32(w.Value))))
-		case 'd':
-			f.Kind, f.Bits = kernel.FieldFloat, binary.BigEndian.Uint64(w.Value)
-		case 'b', 'B', 's', 'u', 'I', 'i', 'l', 'L':
-			f.Kind, f.Bits = kernel.FieldInt, uint64(integer(w.Tag, w.Value))
-		default:
-			f.Kind, f.Text = kernel.FieldOther, opaque(w.Tag, w.Value)
-		}
-		dst = append(dst, f)
-	}
-	return dst
-}
-
-// integer decodes an integer field.
-func integer(tag byte, v []byte) int64 {
-	var u uint64
-	for _, octet := range v {
-		u = u<<8 | uint64(octet)
-	}
-	switch tag {
-	case 'b':
-		return int64(int8(u))
-	case 's':
-		return int64(int16(u))
-	case 'I':
-		return int64(int32(u))
-	}
-	return int64(u)
-}
-
-// opaque encodes a field as argument encodes a kernel.Raw, so that headers and binding
-// arguments can be compared.
-func opaque(tag byte, v []byte) string {
-	entry := []byte{0, tag}
-	if tag == 'A' || tag == 'F' {
-		entry = binary.BigEndian.AppendUint32(entry, uint32(len(v)))
-	}
-	t, err := wire.ReadTable(append(entry, v...))
-	if err != nil || len(t) != 1 {
-		return "" // unreachable: validated on arrival
-	}
-	raw, _ := argument(t[0].Value).(kernel.Raw)
-	return string(raw)
-}
-
-// Tables implements publish.Tables for the header tables that AMQP stores. The
-// zero value is ready; safe for concurrent use.
-type Tables struct{}
-
-// Fields implements publish.Tables.
-func (Tables) Fields(table []byte) kernel.Fields { return &builder{fields: table} }
-
-// Keys implements publish.Tables. It returns the CC keys; BCC is not stored.
-func (Tables) Keys(table []byte) []string {
-	var b builder
+// CC returns the additional routing keys in the value of a kernel.HeaderTable, which they alias. BCC
+// is not stored.
+func CC(table []byte) []string {
+	var b Builder
 	if _, err := b.extractCC(table); err != nil {
 		return nil // unreachable: validated on arrival
 	}
 	return b.keys
 }
 
-// WithoutKeys implements publish.Tables.
-func (Tables) WithoutKeys(table []byte) []byte {
-	kept := keepFields(append([]byte(nil), table...), func(name, _ []byte) bool { return string(name) != headerCC })
+// WithoutCC returns a copy of such a value without those keys, or nil if nothing is left.
+func WithoutCC(table []byte) []byte {
+	kept := fieldtable.Keep(append([]byte(nil), table...), func(name, _ []byte) bool { return string(name) != headerCC })
 	if len(kept) == 0 {
 		return nil
 	}
 	return kept
 }
 
-// WithInteger implements publish.Tables. Like RabbitMQ it writes a 32-bit integer, unless
-// the value needs more.
-func (Tables) WithInteger(table []byte, name string, value int64) []byte {
-	field := wire.Field{Name: name, Value: value}
-	if value == int64(int32(value)) {
-		field.Value = int32(value)
-	}
-	out, rest := make([]byte, 0, len(table)+8), table
-	for w := wire.WalkTable(table); w.Next(); rest = w.Rest() {
-		if string(w.Name) == name {
-			out = append(out, wire.AppendTable(nil, wire.Table{field})[4:]...)
-		} else {
-			out = append(out, rest[:len(rest)-len(w.Rest())]...)
-		}
-	}
-	return out
+func invalid(format string, args ...any) error {
+	return kernel.Errorf(kernel.CodePrecondition, "", "", format, args...)
 }
