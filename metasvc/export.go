@@ -56,13 +56,13 @@ func Replay(fsys vfs.FS, dir string, log *wal.Group) (*catalog.State, error) {
 
 // Isolate makes a node the only member of a stopped catalog whose state Replay has returned.
 // It removes all node records, assigns the ready data groups to the node and abandons the
-// others. It writes a checkpoint, so that the next start sees none of the old members.
-func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, nodeID string) error {
+// others, and applies more. It writes a checkpoint, so that the next start sees none of the old members.
+func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, nodeID string, more ...catalog.Op) error {
 	store, err := checkpoint.Open(fsys, dir)
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
-	forget := catalog.Command{Ops: []catalog.Op{catalog.ForgetNodes{}}}
+	forget := catalog.Command{Ops: append([]catalog.Op{catalog.ForgetNodes{}}, more...)}
 	state.DataGroups(func(old *catalog.DataGroup) {
 		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Epoch: old.Epoch} // new members replay the log, so the epoch must not fall
 		if g.Ready {

@@ -47,9 +47,13 @@ func recoverCommand(out io.Writer) *cobra.Command {
 				return err
 			}
 			if force {
-				return forceNewCluster(out, dir, accept, yes)
+				return keepOwner(dir, func() error { return forceNewCluster(out, dir, accept, yes) })
 			}
-			found, err := datadir.Recover(vfs.OS(), dir, strconv.Itoa(node), accept, time.Now())
+			var found datadir.Recovery
+			err = keepOwner(dir, func() (err error) {
+				found, err = datadir.Recover(vfs.OS(), dir, strconv.Itoa(node), accept, time.Now())
+				return err
+			})
 			printFindings(out, found.Findings)
 			switch {
 			case err != nil:

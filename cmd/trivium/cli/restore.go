@@ -20,8 +20,10 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/cmd/trivium/server"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -41,7 +43,7 @@ func restoreCommand(out io.Writer) *cobra.Command {
 		Short: "Restore a backup into a new data directory",
 		Long: "Restore a backup as the data directory of a new single-node cluster. Every file is verified\n" +
 			"against its checksum, and the backup is not modified. Other nodes then join with empty data\n" +
-			"directories.\n" +
+			"directories. Shovels that connect to other brokers are restored stopped.\n" +
 			"\n" +
 			"The data directory, the node ID and the object store are set as for `trivium serve`. With an\n" +
 			"object store, segments that were in tiered storage are restored to it, and not to the disk.",
@@ -111,7 +113,8 @@ func (r *restorer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.restore(ctx, origin, backup.Target{FS: vfs.OS(), Dir: dir, NodeID: strconv.Itoa(c.Node.ID), Objects: store})
+	to := backup.Target{FS: vfs.OS(), Dir: dir, NodeID: strconv.Itoa(c.Node.ID), Objects: store}
+	return keepOwner(dir, func() error { return r.restore(ctx, origin, to) })
 }
 
 func (r *restorer) printList(ctx context.Context, store objectstore.Store) error {
@@ -153,6 +156,11 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 	}
 	p := newProgress("restoring", mebibytes)
 	to.Progress = p.update
+	var stopped []*shovel.Spec
+	to.Adjust = func(state *catalog.State) (ops []catalog.Op) {
+		ops, stopped = shovel.StopRemote(state)
+		return ops
+	}
 	s, cluster, err := backup.Restore(ctx, origin, to)
 	p.finish()
 	if err != nil {
@@ -163,5 +171,14 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 	}
 	fmt.Fprintf(r.out, "restored %d files, %d bytes, from the backup of node %s taken at %s\n%s is now the data directory of node %s in the new cluster %s\n",
 		s.Files, s.Bytes, cell(s.Node), s.Begun.Format(time.RFC3339), to.Dir, to.NodeID, cluster)
+	if len(stopped) > 0 {
+		fmt.Fprintln(r.out, "shovels that connect to other brokers are stopped; once the original cluster no longer runs them, start them with:")
+	}
+	for _, spec := range stopped {
+		fmt.Fprintf(r.out, "  trivium shovel start --tenant %s -- %s\n", shellWord(spec.Tenant), shellWord(spec.Name))
+	}
 	return nil
 }
+
+// shellWord quotes a name for a POSIX shell.
+func shellWord(name string) string { return "'" + strings.ReplaceAll(cell(name), "'", `'\''`) + "'" }

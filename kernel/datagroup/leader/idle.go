@@ -165,7 +165,24 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	default:
 		consider(topic.ExpiresAt, Provisional)
 	}
+	if why == Unused && !g.consumed {
+		at = later(at, l.keptAfterRestore(g))
+	}
 	return later(at, g.retryAt), why
+}
+
+// restoreGrace is how long a restored queue waits for its consumers, which must first be pointed at
+// the new cluster.
+const restoreGrace = 24 * time.Hour
+
+// keptAfterRestore returns until when an unused share group stays because it came from a backup.
+func (l *Leader) keptAfterRestore(g *shareGroup) (until time.Time) {
+	for _, r := range l.host.cfg.View.State().Restores() {
+		if g.created <= r.Revision {
+			until = time.UnixMilli(r.Restored).Add(restoreGrace)
+		}
+	}
+	return until
 }
 
 func later(a, b time.Time) time.Time {

@@ -34,6 +34,8 @@ type Config struct {
 	// settings of a topic, for its local retention. It may be nil.
 	Bucket      *tier.Bucket
 	TopicConfig func(kernel.TopicID) kernel.TopicConfig
+	// Restores are the periods in which records have not aged.
+	Restores kernel.Restores
 
 	Shards int // goroutines for windows and dispatch; 0 = number of CPUs
 	Logger zerolog.Logger

@@ -83,6 +83,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	store.Attach(rep.attached)
 	for _, s := range rep.shards {
 		s.ahead = readAhead
+		s.restores = cfg.Restores
 	}
 	var remote log.Remote
 	if cfg.Bucket != nil {

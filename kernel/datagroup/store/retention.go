@@ -48,9 +48,9 @@ const (
 )
 
 // olderThan returns an offset below which all records of p were appended at least age before
-// now (ms).
-func (a *ageSearch) olderThan(p *log.Partition, age time.Duration, now int64) int64 {
-	cutoff := now - age.Milliseconds() + 1
+// now (ms), not counting the time that they spent in backups.
+func (a *ageSearch) olderThan(p *log.Partition, age time.Duration, now int64, restores kernel.Restores) int64 {
+	cutoff := restores.Cutoff(now-age.Milliseconds()) + 1
 	interval := min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
 	if cutoff < a.cutoff || cutoff > a.Next && cutoff-a.cutoff >= interval {
 		a.AppendBoundary, _ = p.AppendBoundary(cutoff) // an error only lowers it; the scrubber reports the cause
@@ -146,7 +146,7 @@ func (s *shard) deletable(p *partition) int64 {
 	start, end := p.Log.Start(), p.Log.End()
 	old := start
 	if r.Age > 0 {
-		old = p.trim.age.olderThan(p.Log, r.Age, s.clock.wall())
+		old = p.trim.age.olderThan(p.Log, r.Age, s.clock.wall(), s.restores)
 	}
 	bounded := r.Bytes > 0 && p.Log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
 	if !r.Delete && old <= start && !bounded {

@@ -34,6 +34,7 @@ type shard struct {
 	prop    *proposer
 	metrics *Metrics
 
+	restores kernel.Restores
 	discards *kernel.Discards
 
 	log    zerolog.Logger

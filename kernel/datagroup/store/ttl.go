@@ -41,8 +41,8 @@ func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 		due = never
 		below := head + 1
 		if ttl, end := sh.ttlAt(w, head); ttl >= 0 {
-			due = w.part.Arrivals.At(head) + ttl.Milliseconds()
-			below = max(below, min(w.part.Arrivals.Before(now-ttl.Milliseconds()), end, reach))
+			due = s.restores.Since(w.part.Arrivals.At(head)) + ttl.Milliseconds()
+			below = max(below, min(w.part.Arrivals.Before(s.restores.Cutoff(now-ttl.Milliseconds())), end, reach))
 		}
 		if due > now && head < w.part.trim.expiring {
 			due = min(due, w.expiry(head, &w.head))
@@ -81,7 +81,7 @@ func (w *window) expiry(offset int64, memo *headMemo) int64 {
 	if v == nil {
 		return never // delivery reports the error
 	}
-	*memo = headMemo{offset, expiryOf(v)}
+	*memo = headMemo{offset, expiryOf(v, w.part.topic.shard.restores)}
 	return memo.expires
 }
 
@@ -113,8 +113,8 @@ func (w *window) releasePeek() {
 	}
 }
 
-// expiryOf returns the expiry time in a record's header.
-func expiryOf(v *record.View) int64 {
+// expiryOf returns the expiry time in a record's header, postponed by the restores since its TTL began.
+func expiryOf(v *record.View, restores kernel.Restores) int64 {
 	if !v.IsBrokerEncoded() || v.HeaderCount() == 0 {
 		return never
 	}
@@ -125,6 +125,12 @@ func expiryOf(v *record.View) int64 {
 	at, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
 		return never
+	}
+	if len(restores) > 0 {
+		value, _ = v.Header(kernel.HeaderTTL)
+		if ttl, err := strconv.ParseInt(string(value), 10, 64); err == nil {
+			at = restores.Since(at-ttl) + ttl
+		}
 	}
 	return max(at, 1)
 }
@@ -171,13 +177,13 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 		l.below, l.end = 0, end
 		if ttl >= 0 {
 			l.now = s.clock.wall()
-			l.below = l.window.part.Arrivals.Before(l.now - ttl.Milliseconds())
+			l.below = l.window.part.Arrivals.Before(s.restores.Cutoff(l.now - ttl.Milliseconds()))
 		}
 	}
 	if v.Offset < l.below {
 		return true
 	}
-	at := expiryOf(v)
+	at := expiryOf(v, s.restores)
 	if at == never {
 		return false
 	}

@@ -7,9 +7,11 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/objectstore"
@@ -31,6 +33,9 @@ type Target struct {
 	Objects objectstore.Store
 	// Progress, if not nil, is called with the bytes copied and their total.
 	Progress func(done, total int64)
+	// Adjust, if not nil, returns changes to the restored catalog.
+	Adjust func(*catalog.State) []catalog.Op
+	Now    func() time.Time // nil means time.Now
 }
 
 // restoreJob holds the state of a running restore.
@@ -160,7 +165,7 @@ func (r *restoreJob) isolate(w *wal.WAL) error {
 	dir, log := path.Join(r.Dir, datadir.CatalogDir), w.Group(metasvc.CatalogGroup)
 	state, err := metasvc.Replay(r.FS, dir, log)
 	if err == nil {
-		err = metasvc.Isolate(r.FS, dir, log, state, r.node.RaftID())
+		err = metasvc.Isolate(r.FS, dir, log, state, r.node.RaftID(), r.changes(state)...)
 	}
 	for _, g := range r.from.manifest.Groups {
 		if err == nil && g.Group != metasvc.CatalogGroup {
@@ -168,6 +173,19 @@ func (r *restoreJob) isolate(w *wal.WAL) error {
 		}
 	}
 	return r.invalid(err)
+}
+
+// changes returns what a restore changes in the catalog, besides the members.
+func (r *restoreJob) changes(state *catalog.State) []catalog.Op {
+	now := time.Now
+	if r.Now != nil {
+		now = r.Now
+	}
+	ops := []catalog.Op{state.AddRestore(r.from.manifest.Begun.UnixMilli(), now().UnixMilli())}
+	if r.Adjust != nil {
+		ops = append(ops, r.Adjust(state)...)
+	}
+	return ops
 }
 
 func (r *restoreJob) isolateGroup(log *wal.Group, g backupGroup) error {

@@ -29,15 +29,16 @@ var errNoSpace = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "not enough
 // Changes are made in memory and proposed under mu, so the log has them in the same order. If a
 // commit fails, the box ends and a new one reads the stored state, as after a leader change.
 type box struct {
-	x      *Inboxes
-	cfg    *Config
-	store  *store.Replica
-	topic  kernel.TopicID
-	tenant string
-	keys   keys
-	lists  *lists
-	ctx    context.Context
-	fail   context.CancelCauseFunc
+	x        *Inboxes
+	cfg      *Config
+	store    *store.Replica
+	topic    kernel.TopicID
+	tenant   string
+	restores kernel.Restores
+	keys     keys
+	lists    *lists
+	ctx      context.Context
+	fail     context.CancelCauseFunc
 
 	// These are constant once opened is closed.
 	opened    chan struct{}
@@ -72,7 +73,7 @@ func newBox(x *Inboxes, topic *kernel.Topic) *box {
 		x: x, cfg: &x.service.cfg, store: x.leader.Store(), topic: topic.ID, tenant: topic.Tenant, keys: keysOf(topic.ID),
 		opened: make(chan struct{}), registered: make(chan struct{}), sweepNow: make(chan struct{}, 1), lists: newLists(x.service.cfg.QueueQoS0),
 		sessions: make(map[string]*session), moved: make(map[*session]bool),
-		loading: &loadProgress{early: make(map[string]struct{})}, indexed: -1,
+		loading: &loadProgress{early: make(map[string]struct{})}, indexed: -1, restores: x.service.cfg.View.State().Restores(),
 	}
 	b.ctx, b.fail = context.WithCancelCause(x.leader.Context())
 	return b

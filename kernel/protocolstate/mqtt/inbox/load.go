@@ -168,7 +168,7 @@ func (b *box) tooOldAt(e *entry) int64 {
 	if b.cfg.BacklogAge <= 0 {
 		return never
 	}
-	return e.time + b.cfg.BacklogAge.Milliseconds()
+	return b.restores.Since(e.time) + b.cfg.BacklogAge.Milliseconds()
 }
 
 func sizeOf(entries []entry) (size int64) {

@@ -157,6 +157,9 @@ func (r *record) advance() {
 		r.startDelays()
 	}
 	now := r.m.cfg.Now().UnixMilli()
+	if r.Attachment == nil && r.ExpiresAt != 0 && r.ExpiresAt <= now {
+		r.postponeExpiry()
+	}
 	switch {
 	case r.Attachment != nil || !r.exists():
 	case ownerDeleted:
@@ -195,6 +198,15 @@ func (r *record) startDelays() {
 		r.WillAt = after(delay)
 	}
 	r.dirty = true
+}
+
+// postponeExpiry adds the time that a detached session spent in backups to its expiry.
+func (r *record) postponeExpiry() {
+	since := r.m.cfg.View.State().Restores().Since(r.DetachedAt)
+	if at := since + time.Duration(r.Expiry).Milliseconds() + 1; since != r.DetachedAt && at > r.ExpiresAt {
+		r.ExpiresAt = at
+		r.dirty = true
+	}
 }
 
 // end ends a session without an attachment. remove must follow.
