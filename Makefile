@@ -135,15 +135,28 @@ soak: build ## churn retained messages, sessions, queues and connections for DUR
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
 
-bench: build ## run every benchmark scenario against Trivium
-	sh integration/bench/own.sh $(BIN)
+# The benchmarks of integration/bench run in this directory, so that BENCH may name relative paths.
+# BENCH holds their flags: -only REGEXP, -runs N, -seconds S, and -baseline BINARY in place of the peers.
+benchmark = TRIVIUM_BIN=$(abspath $(BIN)) bin/bench.test -test.run '^$$' -test.benchtime 1x -test.bench '^Benchmark$1'
+RABBITMQ = $(if $(findstring -baseline,$(BENCH) $(SWEEP)),,-rabbitmq "$$(sh integration/differential/install.sh)")
 
-bench-peers: build ## compare one node with RabbitMQ and Mosquitto
-	sh integration/bench/peers.sh $(BIN)
+.PHONY: bench-driver bench-baseline
+bench-driver: build
+	$(GO) test -c -o bin/bench.test ./integration/bench
+
+bench: bench-driver ## run every benchmark scenario against Trivium
+	$(call benchmark,Scenarios) $(BENCH)
+
+bench-peers: bench-driver ## compare one node with RabbitMQ and Mosquitto
+	{ command -v mosquitto && command -v strace; } >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto strace; }
+	$(call benchmark,Peers) $(RABBITMQ) $(BENCH)
+
+bench-baseline: bench-driver ## compare one node with the build BASELINE in alternating runs
+	$(call benchmark,Peers) -baseline $(abspath $(or $(BASELINE),$(error set BASELINE))) $(BENCH)
 
 .PHONY: bench-sweep
-bench-sweep: build ## compare message sizes and queue counts with RabbitMQ 4.2; SWEEP='--csv FILE --charts DIR' saves the results
-	python3 integration/bench/sweep.py $(BIN) $(SWEEP)
+bench-sweep: bench-driver ## compare message sizes and queue counts with RabbitMQ 4.2; SWEEP='--csv FILE --charts DIR' saves the results
+	$(call benchmark,Sweep) $(RABBITMQ) $(BENCH) $(SWEEP)
 
 .PHONY: bench-tx-streams
 bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 4.2, MESSAGES (default 500000) each
@@ -151,12 +164,11 @@ bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 
 		-bench 'Transactions|StreamReplay' -benchtime $(or $(MESSAGES),500000)x ./integration/amqp -rabbitmq "$$rabbitmq"
 
 .PHONY: bench-failures
-bench-failures: build ## time clients during node and link failures beside RabbitMQ (needs root); ONLY=Trivium or RabbitMQ
-	$(if $(filter Trivium,$(ONLY)),,rabbitmq=$$(sh integration/differential/install.sh) &&) TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -timeout 30m \
-		-run '^$$' -bench 'FailedNode/$(ONLY)' -benchtime 1x ./integration/bench -rabbitmq "$${rabbitmq:-}"
+bench-failures: bench-driver ## time clients during node and link failures beside RabbitMQ (needs root); ONLY=Trivium or RabbitMQ
+	$(call benchmark,FailedNode/$(ONLY)) $(if $(filter Trivium,$(ONLY)),,$(RABBITMQ))
 
-bench-cluster: build ## compare three nodes with three RabbitMQ nodes
-	python3 integration/bench/cluster.py $(BIN)
+bench-cluster: bench-driver ## compare three nodes with three RabbitMQ nodes
+	$(call benchmark,PeerClusters) $(RABBITMQ) $(BENCH)
 
 scale: build ## memory, files and restarts with large backlogs, many queues, connections, retained messages and devices
 	$(GO) run ./integration/bench/scale -bin $(BIN) $(SCALE)

@@ -1,11 +1,10 @@
-// Package bench checks the results that `trivium bench` reports.
+// Package bench checks the results that `trivium bench` reports, and holds the benchmarks that
+// compare Trivium with its peers or with another build.
 package bench
 
 import (
-	"encoding/json"
 	"strconv"
 	"testing"
-	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -17,23 +16,10 @@ func TestEveryScenario(t *testing.T) {
 	slow.Skip(t)
 	const messages = 20_000
 	b := harness.Start(t)
-	for scenario, target := range map[string]string{
-		"amqp-confirm": b.AMQP, "amqp-live": b.AMQP, "mqtt-qos1": b.MQTT, "kafka-produce": b.Kafka, "kafka-consume": b.Kafka, "mixed": b.AMQP,
-	} {
+	node := target{name: "Trivium", Addresses: b.Addresses, Process: &b.Process}
+	for _, scenario := range []string{"amqp-confirm", "amqp-live", "mqtt-qos1", "kafka-produce", "kafka-consume", "mixed"} {
 		t.Run(scenario, func(t *testing.T) {
-			out := harness.Client(t, time.Minute, harness.Binary(t), "bench", scenario, "--json", "--messages", strconv.Itoa(messages),
-				"--publishers", "2", "--consumers", "2", "--queues", "3",
-				"--target", target, "--mqtt-target", b.MQTT, "--pid", strconv.Itoa(b.PID()), "--name", "bench-"+scenario)
-			var r struct {
-				Published, Confirmed, Received, Lost, Duplicates uint64
-				Rate                                             float64 `json:"messages_per_second"`
-				CPU                                              float64 `json:"broker_cpu_us_per_message"`
-				P50                                              float64 `json:"latency_p50_ms"`
-				P99                                              float64 `json:"latency_p99_ms"`
-			}
-			if err := json.Unmarshal([]byte(out), &r); err != nil {
-				t.Fatalf("%v in %q", err, out)
-			}
+			r := node.run(t, scenario, "--messages", strconv.Itoa(messages), "--publishers", "2", "--consumers", "2", "--queues", "3", "--name", "bench-"+scenario)
 			if r.Published != messages || r.Confirmed != messages || r.Lost != 0 || r.Duplicates != 0 {
 				t.Errorf("got %+v", r)
 			}

@@ -1,14 +1,9 @@
 package bench
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -142,7 +137,7 @@ func BenchmarkSixNodes(b *testing.B) {
 	for i, n := range c.Nodes {
 		// Nodes that declare at the same time may choose the same group.
 		harness.Must(b, n.Put(fmt.Sprint("/api/policies/%2F/q", i), fmt.Sprintf(`{"pattern":"^q%d$","definition":{"data-group":%d}}`, i, i+1)))
-		cpu[i], stored[i] = -cpuSeconds(b, n), -writtenBytes(b, n)
+		cpu[i], stored[i] = -n.CPU().Seconds(), -float64(n.WrittenBytes())
 	}
 	for b.Loop() {
 		var clients errgroup.Group
@@ -151,14 +146,9 @@ func BenchmarkSixNodes(b *testing.B) {
 			harness.Must(b, err)
 			n := c.Nodes[leader.ID%nodes]
 			clients.Go(func() error {
-				out, err := exec.Command(harness.Binary(b), "bench", "amqp-confirm", "--json", "--target", n.AMQP,
-					"--name", fmt.Sprint("q", i), "--duration", "10s").Output()
-				var result struct{ Confirmed, Lost int }
-				if err == nil {
-					err = json.Unmarshal(out, &result)
-				}
+				result, err := nodeTarget(n).tryRun(b, "amqp-confirm", "--name", fmt.Sprint("q", i), "--duration", "10s")
 				if err != nil || result.Confirmed == 0 || result.Lost > 0 {
-					return fmt.Errorf("load on node %d: %v: %s", n.ID, err, out)
+					return fmt.Errorf("load on node %d: %v: %+v", n.ID, err, result)
 				}
 				messages.Add(int64(result.Confirmed))
 				return nil
@@ -167,8 +157,8 @@ func BenchmarkSixNodes(b *testing.B) {
 		harness.Must(b, clients.Wait())
 	}
 	for i, n := range c.Nodes {
-		cpu[i] += cpuSeconds(b, n)
-		stored[i] += writtenBytes(b, n)
+		cpu[i] += n.CPU().Seconds()
+		stored[i] += float64(n.WrittenBytes())
 	}
 	const replicas = 3
 	b.Logf("CPU seconds %.1f, bytes %.0f", cpu, stored)
@@ -182,27 +172,5 @@ func sum(values []float64) (total float64) {
 	for _, v := range values {
 		total += v
 	}
-	return total
-}
-
-// cpuSeconds returns a node's user and system time; see proc(5).
-func cpuSeconds(b *testing.B, n *harness.Node) (seconds float64) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.PID()))
-	harness.Must(b, err)
-	for _, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])[11:13] {
-		ticks, err := strconv.Atoi(string(field))
-		harness.Must(b, err)
-		seconds += float64(ticks) / 100
-	}
-	return seconds
-}
-
-// writtenBytes returns the bytes that a node has sent to storage; see proc(5).
-func writtenBytes(b *testing.B, n *harness.Node) (total float64) {
-	io, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.PID()))
-	harness.Must(b, err)
-	_, rest, _ := bytes.Cut(io, []byte("\nwrite_bytes:"))
-	_, err = fmt.Sscan(string(rest), &total)
-	harness.Must(b, err)
 	return total
 }

@@ -3,7 +3,6 @@ package bench
 import (
 	"cmp"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -17,8 +16,6 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
-
-var rabbitMQ = flag.String("rabbitmq", "", "conda environment with the RabbitMQ that BenchmarkFailedNode compares with")
 
 const (
 	// failureLead is the time from a failure to the operations, and operationLimit how long they
@@ -111,17 +108,17 @@ func BenchmarkFailedNode(b *testing.B) {
 	if *rabbitMQ != "" {
 		run("RabbitMQ", startRabbitMQ)
 	}
-	fmt.Printf("\n| Seconds, %s |", strings.Join(brokers, " / "))
+	columns := []string{"Seconds, " + strings.Join(brokers, " / ")}
 	for _, f := range failures {
-		fmt.Printf(" %s |", f.name)
+		columns = append(columns, f.name)
 	}
-	fmt.Printf("\n|---|%s\n", strings.Repeat("---|", len(failures)))
+	printHeader(columns...)
 	for _, op := range operations {
-		fmt.Printf("| %s |", op.name)
+		row := []string{op.name}
 		for _, f := range failures {
-			fmt.Printf(" %s |", strings.Join(cells[[2]string{op.name, f.name}], " / "))
+			row = append(row, strings.Join(cells[[2]string{op.name, f.name}], " / "))
 		}
-		fmt.Println()
+		printRow(row...)
 	}
 }
 
@@ -147,7 +144,7 @@ func startTrivium(b *testing.B) *failingCluster {
 }
 
 func startRabbitMQ(b *testing.B) *failingCluster {
-	cluster := harness.StartRabbitMQCluster(b, *rabbitMQ)
+	cluster := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: 3, Network: true, MQTT: true})
 	c := &failingCluster{network: cluster.Net}
 	for _, n := range cluster.Nodes {
 		c.nodes = append(c.nodes, n)

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"encoding/binary"
-	"flag"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,8 +68,6 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 	}
 }
 
-var baseline = flag.String("baseline", "", "absolute path of the build that BenchmarkNonDurableRates compares with")
-
 // BenchmarkNonDurableRates compares this build with the one that -baseline names while
 // consumers keep up. It fails if the median ratio of alternating runs is below 0.9.
 func BenchmarkNonDurableRates(b *testing.B) {
@@ -87,14 +84,11 @@ func BenchmarkNonDurableRates(b *testing.B) {
 	}{{"transient", transientRate}, {"rpc", rpcRate}} {
 		b.Run(load.name, func(b *testing.B) {
 			nodes := [2]*harness.Broker{harness.Start(b), harness.StartBinary(b, *baseline)}
+			rates := alternate(rounds, func(i int) float64 { return load.rate(b, nodes[i].Addresses) })
+			b.Logf("rates %.0f, baseline %.0f", rates[0], rates[1])
 			var ratios []float64
 			for round := range rounds {
-				var rates [2]float64
-				for _, i := range [2]int{round % 2, 1 - round%2} {
-					rates[i] = load.rate(b, nodes[i].Addresses)
-				}
-				b.Logf("%.0f/s, baseline %.0f/s", rates[0], rates[1])
-				ratios = append(ratios, rates[0]/rates[1])
+				ratios = append(ratios, rates[0][round]/rates[1][round])
 			}
 			slices.Sort(ratios)
 			median := ratios[rounds/2]

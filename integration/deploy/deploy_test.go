@@ -3,14 +3,12 @@
 package deploy
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -57,31 +55,14 @@ func chroot(root, text string) string {
 // serve starts a broker, waits until it has started, and stops it when the test ends.
 func serve(t *testing.T, env []string, argv ...string) {
 	t.Helper()
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Env = append(os.Environ(), env...)
-	cmd.Dir = "/"
-	log, err := cmd.StderrPipe()
-	harness.Must(t, err)
-	harness.Must(t, cmd.Start())
-	timeout := time.AfterFunc(5*time.Minute, func() { _ = cmd.Process.Kill() })
-	lines := bufio.NewScanner(log)
+	p := &harness.Process{Argv: argv, Env: append(os.Environ(), env...), WorkDir: "/", StartTimeout: 5 * time.Minute}
+	p.KillOnCleanup(t)
+	harness.Must(t, p.Start())
 	t.Cleanup(func() {
-		defer timeout.Stop()
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		for lines.Scan() {
-			t.Log(lines.Text())
-		}
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("broker exit: got %v, want code 0", err)
+		if code, err := p.Terminate(); code != 0 || err != nil {
+			t.Errorf("broker exit: got code %d and error %v, want code 0", code, err)
 		}
 	})
-	for lines.Scan() {
-		t.Log(lines.Text())
-		if strings.Contains(lines.Text(), "Server startup complete") {
-			return
-		}
-	}
-	t.Fatal("the broker ended before it had started")
 }
 
 func TestPackagedConfigurationIsValid(t *testing.T) {

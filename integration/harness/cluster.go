@@ -105,7 +105,7 @@ func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 		return c
 	}
 	Must(t, c.Nodes[0].Run()) // bootstraps the cluster
-	Must(t, c.each(c.Nodes[1:], (*Node).Run))
+	Must(t, each(c.Nodes[1:], (*Node).Run))
 	return c
 }
 
@@ -285,7 +285,7 @@ func (n *Node) Continue() error {
 }
 
 // each calls do concurrently for all nodes and returns the first error.
-func (c *Cluster) each(nodes []*Node, do func(*Node) error) error {
+func each[N any](nodes []N, do func(N) error) error {
 	errs := make([]error, len(nodes))
 	var all sync.WaitGroup
 	for i, n := range nodes {
@@ -301,7 +301,7 @@ func (c *Cluster) each(nodes []*Node, do func(*Node) error) error {
 }
 
 // RunAll starts the nodes concurrently.
-func (c *Cluster) RunAll(nodes ...*Node) error { return c.each(nodes, (*Node).Run) }
+func (c *Cluster) RunAll(nodes ...*Node) error { return each(nodes, (*Node).Run) }
 
 // end kills all nodes and logs their output if the test failed.
 func (c *Cluster) end() {

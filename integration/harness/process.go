@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"io"
@@ -26,6 +27,7 @@ const (
 type Process struct {
 	Argv         []string
 	Env          []string      // nil inherits the environment
+	WorkDir      string        // empty inherits the working directory
 	Logs         string        // if set, the output is also appended to this file
 	Ready        func() bool   // polled by Start; nil waits for Trivium's ready line
 	StartTimeout time.Duration // 0 is a minute
@@ -104,6 +106,7 @@ func (p *Process) spawn() error {
 	cmd := exec.Command(p.Argv[0], p.Argv[1:]...)
 	cmd.Stdout, cmd.Stderr = to, to
 	cmd.Env = p.Env
+	cmd.Dir = p.WorkDir
 	cmd.WaitDelay = stopTimeout // a child may keep the output open
 	dieWithParent(cmd)
 	if err := cmd.Start(); err != nil {
@@ -184,6 +187,23 @@ func (p *Process) Memory() (now, peak int64, ok bool) {
 	values := p.procValues("status")
 	now, peak = values["VmRSS"]<<10, values["VmHWM"]<<10
 	return now, peak, now > 0 && peak > 0
+}
+
+// AnonymousMemory returns the resident memory that no file backs, in bytes, or 0.
+func (p *Process) AnonymousMemory() int64 { return p.procValues("status")["RssAnon"] << 10 }
+
+// CPU returns the user and system time of the process, or 0 if the OS does not report it; see proc(5).
+func (p *Process) CPU() (total time.Duration) {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID())) // empty without /proc
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) < 13 {
+		return 0
+	}
+	for _, field := range fields[11:13] {
+		ticks, _ := strconv.Atoi(string(field))
+		total += time.Duration(ticks) * 10 * time.Millisecond
+	}
+	return total
 }
 
 // ResetPeak resets the peak resident memory to the current value.

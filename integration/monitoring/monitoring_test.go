@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -96,16 +95,13 @@ func startPrometheus(t *testing.T, target string) string {
 	}
 	address, err := harness.FreeAddress()
 	harness.Must(t, err)
-	var log strings.Builder
-	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+address)
-	cmd.Dir, cmd.Stderr = dir, &log
-	harness.Must(t, cmd.Start())
-	t.Cleanup(func() {
-		_ = cmd.Wait()
-		if t.Failed() {
-			t.Log(log.String())
-		}
-	})
+	p := &harness.Process{
+		Argv:    []string{"prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=" + address},
+		WorkDir: dir,
+		Ready:   harness.Healthy(address, "/-/ready"),
+	}
+	p.KillOnCleanup(t)
+	harness.Must(t, p.Start())
 	return address
 }
 

@@ -2,10 +2,6 @@ package mqtt
 
 import (
 	"fmt"
-	"net"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -19,35 +15,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// reference starts Mosquitto as the reference broker.
-func reference(t *testing.T, config ...string) harness.Addresses {
-	t.Helper()
-	harness.NeedProgram(t, "mosquitto")
-	addr, err := harness.FreeAddress()
-	must(t, err)
-	_, port, _ := net.SplitHostPort(addr)
-	conf := filepath.Join(t.TempDir(), "mosquitto.conf")
-	must(t, os.WriteFile(conf, []byte("listener "+port+" 127.0.0.1\nallow_anonymous true\npersistence false\n"+strings.Join(config, "\n")+"\n"), 0o600))
-	cmd := exec.Command("mosquitto", "-c", conf)
-	must(t, cmd.Start())
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	harness.Wait(t, harness.Timeout, "mosquitto listens", func() bool {
-		c, err := net.Dial("tcp", addr)
-		if err != nil {
-			return false
-		}
-		return c.Close() == nil
-	})
-	return harness.Addresses{MQTT: addr}
-}
-
 // both runs a test against Trivium and Mosquitto.
 func both(t *testing.T, script func(t *testing.T, at harness.Addresses)) {
 	t.Run("trivium", func(t *testing.T) { script(t, shared) })
-	t.Run("mosquitto", func(t *testing.T) { script(t, reference(t)) })
+	t.Run("mosquitto", func(t *testing.T) { script(t, harness.StartMosquitto(t).Addresses) })
 }
 
 // retain publishes a retained message and waits for the ack.

@@ -230,7 +230,7 @@ func TestMosquittoIsBridgedBothWays(t *testing.T) {
 	t.Parallel()
 	node, peer := harness.Start(t), harness.StartMosquitto(t)
 	a := guest(t, node.Addresses)
-	there, atPeer := subscribe(t, peer, "site/#")
+	there, atPeer := subscribe(t, peer.Addresses, "site/#")
 	harness.WaitToken(t, there.Publish("site/dev/state", 1, true, "retained"))
 	expectMQTT(t, atPeer, "site/dev/state", "retained")
 	here, atNode := subscribe(t, node.Addresses, "dev/#")

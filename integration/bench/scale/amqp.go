@@ -10,7 +10,7 @@ import (
 
 // openAMQP opens a connection and a channel.
 func openAMQP(n *node) (*amqp.Connection, *amqp.Channel, error) {
-	conn, err := amqp.Dial("amqp://guest:guest@" + n.amqp)
+	conn, err := amqp.Dial("amqp://guest:guest@" + n.AMQP)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -153,7 +153,7 @@ func manyQueues(o *options) error {
 		if err != nil {
 			return err
 		}
-		rss := n.status("VmRSS")
+		rss := n.rss()
 		files := n.files()
 		begin := time.Now()
 		for i := range o.queues {
@@ -171,7 +171,7 @@ func manyQueues(o *options) error {
 		if err != nil {
 			return err
 		}
-		report("queues: RSS, open files", "%d -> %d MiB, %d -> %d", rss>>20, n.status("VmRSS")>>20, files, n.files())
+		report("queues: RSS, open files", "%d -> %d MiB, %d -> %d", rss>>20, n.rss()>>20, files, n.files())
 		report("queues: publish rate, 1 queue and all queues", "%.0f/s, %.0f/s", alone, beside)
 		_ = conn.Close()
 		if err := n.restarts("queues"); err != nil {

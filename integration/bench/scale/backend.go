@@ -80,7 +80,7 @@ func startBackend(n *node) (stop func() []*probe) {
 	for p, path := range map[*probe]string{metrics: "/metrics", pages: sessionPagePath, overviews: "/api/overview"} {
 		running.Go(func() {
 			p.repeat(ctx, func() error {
-				_, err := n.request(http.MethodGet, path, "")
+				_, err := n.api().Try(http.MethodGet, path, nil)
 				return err
 			})
 		})

@@ -26,7 +26,7 @@ func withNode(o *options, run func(*node) error) error {
 func mqttBacklog(o *options) error {
 	count := min(o.messages, 1_000_000)
 	return withNode(o, func(n *node) error {
-		sub, err := dialMQTT(n.mqtt, "reader", false, false)
+		sub, err := dialMQTT(n.MQTT, "reader", false, false)
 		if err != nil {
 			return err
 		}
@@ -34,7 +34,7 @@ func mqttBacklog(o *options) error {
 			return err
 		}
 		_ = sub.Close()
-		pub, err := dialMQTT(n.mqtt, "writer", true, false)
+		pub, err := dialMQTT(n.MQTT, "writer", true, false)
 		if err != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ func mqttBacklog(o *options) error {
 			return err
 		}
 		n.phase("MQTT backlog: waiting")
-		if sub, err = dialMQTT(n.mqtt, "reader", false, false); err != nil {
+		if sub, err = dialMQTT(n.MQTT, "reader", false, false); err != nil {
 			return err
 		}
 		defer sub.Close()
@@ -69,7 +69,7 @@ func kafkaBacklog(o *options) error {
 	return withNode(o, func(n *node) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
 		defer cancel()
-		c, err := kgo.NewClient(kgo.SeedBrokers(n.kafka), kgo.AllowAutoTopicCreation(), kgo.MaxBufferedRecords(20_000))
+		c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.AllowAutoTopicCreation(), kgo.MaxBufferedRecords(20_000))
 		if err != nil {
 			return err
 		}
@@ -100,7 +100,7 @@ func kafkaBacklog(o *options) error {
 			return err
 		}
 		n.phase("Kafka backlog: waiting")
-		if c, err = kgo.NewClient(kgo.SeedBrokers(n.kafka), kgo.ConsumeTopics("backlog"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())); err != nil {
+		if c, err = kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.ConsumeTopics("backlog"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())); err != nil {
 			return err
 		}
 		defer c.Close()

@@ -12,7 +12,7 @@ import (
 func checkpoints(o *options) error {
 	return withNode(o, func(n *node) error {
 		for i := range o.sessions {
-			c, err := dialMQTT(n.mqtt, fmt.Sprintf("session-%05d", i), false, true)
+			c, err := dialMQTT(n.MQTT, fmt.Sprintf("session-%05d", i), false, true)
 			if err != nil {
 				return err
 			}
@@ -29,17 +29,17 @@ func checkpoints(o *options) error {
 		if err := retain(n, o.retained); err != nil {
 			return err
 		}
-		probe, err := dialMQTT(n.mqtt, "probe", true, false)
+		probe, err := dialMQTT(n.MQTT, "probe", true, false)
 		if err != nil {
 			return err
 		}
 		defer probe.Close()
-		load, err := dialMQTT(n.mqtt, "load", true, false)
+		load, err := dialMQTT(n.MQTT, "load", true, false)
 		if err != nil {
 			return err
 		}
 		defer load.Close()
-		sub, err := dialMQTT(n.mqtt, "drain", false, false)
+		sub, err := dialMQTT(n.MQTT, "drain", false, false)
 		if err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"sync"
@@ -63,13 +62,13 @@ func openConsole(o *options) error {
 		for _, r := range consoleRequests {
 			const repeats = 20
 			var size int64
-			before := n.cpu()
+			before := n.CPU()
 			for range repeats {
 				if size, err = fetch(n, r.path); err != nil {
 					return err
 				}
 			}
-			cpu := (n.cpu() - before) / repeats
+			cpu := (n.CPU() - before) / repeats
 			share += cpu.Seconds() / r.every.Seconds()
 			report(fmt.Sprintf("console: %.34s", r.path), "%d bytes, %v of CPU, every %v", size, cpu, r.every)
 		}
@@ -131,13 +130,6 @@ func publishRate(n *node, consoleOpen bool) (rate float64, err error) {
 
 // fetch gets an API path as guest and returns the size of the response.
 func fetch(n *node, path string) (int64, error) {
-	resp, err := http.Get("http://guest:guest@" + n.http + "/api/" + path)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return 0, fmt.Errorf("GET %s: %s", path, resp.Status)
-	}
-	return io.Copy(io.Discard, resp.Body)
+	body, err := n.api().Try(http.MethodGet, path, nil)
+	return int64(len(body)), err
 }

@@ -99,9 +99,9 @@ func (f *fleet) measure(phase string, run func() error) error {
 	}
 	f.n.peak()
 	begin := time.Now()
-	cpu := f.n.cpu()
+	cpu := f.n.CPU()
 	err := run()
-	f.record(phase, time.Since(begin), f.n.cpu()-cpu)
+	f.record(phase, time.Since(begin), f.n.CPU()-cpu)
 	for _, p := range stopBackend() {
 		p.report()
 	}
@@ -109,10 +109,10 @@ func (f *fleet) measure(phase string, run func() error) error {
 }
 
 func (f *fleet) record(phase string, took, cpu time.Duration) {
-	r := phaseResult{took: took, cpu: cpu, rss: f.n.status("VmRSS"), peak: f.n.peak()}
+	r := phaseResult{took: took, cpu: cpu, rss: f.n.rss(), peak: f.n.peak()}
 	f.results[phase] = r
 	report(f.n.name()+": "+phase, "%.1f s, CPU %.2f s (%.1f %% of a core), RSS %d MiB (%d anonymous), peak %d MiB, load average %s",
-		took.Seconds(), cpu.Seconds(), 100*cpu.Seconds()/took.Seconds(), r.rss>>20, f.n.status("RssAnon")>>20, r.peak>>20, loadAverage())
+		took.Seconds(), cpu.Seconds(), 100*cpu.Seconds()/took.Seconds(), r.rss>>20, f.n.AnonymousMemory()>>20, r.peak>>20, loadAverage())
 }
 
 // startProfile starts a CPU profile if the options ask for it. The function that it returns waits
@@ -168,12 +168,12 @@ func createDevice(addr string, i int) error {
 }
 
 func (f *fleet) create() error {
-	return inParallel(f.devices, f.workers, func(i int) error { return createDevice(f.n.mqtt, i) })
+	return inParallel(f.devices, f.workers, func(i int) error { return createDevice(f.n.MQTT, i) })
 }
 
 // queue publishes one message of 100 bytes to each device.
 func (f *fleet) queue() error {
-	c, err := dialMQTT(f.n.mqtt, "backend", true, false)
+	c, err := dialMQTT(f.n.MQTT, "backend", true, false)
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (f *fleet) restart() error {
 			return err
 		}
 	}
-	f.record("restart", time.Since(begin), f.n.cpu())
+	f.record("restart", time.Since(begin), f.n.CPU())
 	report("    ready after kill -9", "%.2f s", ready.Seconds())
 	return profiled()
 }
@@ -219,7 +219,7 @@ func (f *fleet) restart() error {
 // reconnect checks that each device finds its session and its message.
 func (f *fleet) reconnect() error {
 	return inParallel(f.devices, f.workers, func(i int) error {
-		return visit(f.n.mqtt, i, 0, func(c *mqttConn) error {
+		return visit(f.n.MQTT, i, 0, func(c *mqttConn) error {
 			if !c.sessionPresent {
 				return errors.New("the session is lost")
 			}
@@ -240,7 +240,7 @@ func (f *fleet) expire() error {
 	pass := cmp.Or(f.results["reconnect"].took, f.results["create"].took)
 	at := time.Now().Add(pass*5/4 + 3*time.Second)
 	err := inParallel(f.devices, f.workers, func(i int) error {
-		return visit(f.n.mqtt, i, max(time.Until(at), time.Second), func(*mqttConn) error { return nil })
+		return visit(f.n.MQTT, i, max(time.Until(at), time.Second), func(*mqttConn) error { return nil })
 	})
 	if err != nil {
 		return err

@@ -23,10 +23,10 @@ func idleOn(n *node, count int, clean bool) error {
 	if clean {
 		kind = n.name() + ", idle, clean: "
 	}
-	before := n.status("VmRSS")
+	before := n.rss()
 	measure := func(what string) {
 		time.Sleep(6 * time.Second) // connections release their buffers and the heap is trimmed
-		rss := n.status("VmRSS")
+		rss := n.rss()
 		report(kind+what, "RSS %d MiB, %.1f KiB per connection", rss>>20, float64(rss-before)/1024/float64(count))
 	}
 	conns := make([]*mqttConn, 0, count)
@@ -36,7 +36,7 @@ func idleOn(n *node, count int, clean bool) error {
 		}
 	}()
 	for i := range count {
-		c, err := dialMQTT(n.mqtt, fmt.Sprintf("idle-%05d", i), clean, true)
+		c, err := dialMQTT(n.MQTT, fmt.Sprintf("idle-%05d", i), clean, true)
 		if err != nil {
 			return fmt.Errorf("connection %d: %w", i, err)
 		}
@@ -49,8 +49,8 @@ func idleOn(n *node, count int, clean bool) error {
 		}
 	}
 	measure("subscribed")
-	cpu := n.cpu()
+	cpu := n.CPU()
 	time.Sleep(5 * time.Second)
-	report(kind+"CPU in 5 s", "%d ms", (n.cpu() - cpu).Milliseconds())
+	report(kind+"CPU in 5 s", "%d ms", (n.CPU() - cpu).Milliseconds())
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
 )
 
 // sessionsPerLeader creates devices through each of three nodes, and reports how many each leads.
@@ -18,11 +20,13 @@ func sessionsPerLeader(o *options) error {
 		}
 		defer n.remove()
 		nodes[i] = n
-		seeds[i] = n.cluster
+		if seeds[i], err = harness.FreeAddress(); err != nil {
+			return err
+		}
 	}
 	err := inParallel(len(nodes), len(nodes), func(i int) error {
 		n := nodes[i]
-		n.args = append(n.args, "--node-id", strconv.Itoa(i+1), "--cluster", n.cluster, "--join", strings.Join(seeds, ","))
+		n.AddArgs("--node-id", strconv.Itoa(i+1), "--cluster", seeds[i], "--join", strings.Join(seeds, ","))
 		_, err := n.start()
 		return err
 	})
@@ -40,7 +44,7 @@ func sessionsPerLeader(o *options) error {
 	}
 	count := min(o.devices, 10_000)
 	begin := time.Now()
-	if err := inParallel(count, o.workers, func(i int) error { return createDevice(nodes[i%len(nodes)].mqtt, i) }); err != nil {
+	if err := inParallel(count, o.workers, func(i int) error { return createDevice(nodes[i%len(nodes)].MQTT, i) }); err != nil {
 		return err
 	}
 	report("three nodes: create", "%d sessions, %.0f/s", count, float64(count)/time.Since(begin).Seconds())

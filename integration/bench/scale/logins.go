@@ -15,30 +15,30 @@ func simultaneousLogins(o *options) error {
 	return withNode(o, func(n *node) error {
 		err := inParallel(o.users, 4, func(i int) error {
 			// The first request is that of `trivium user add`.
-			if _, err := n.request(http.MethodPut, "/api/users/"+deviceID(i), fmt.Sprintf(`{"password":%q,"tags":[]}`, password(i))); err != nil {
+			if _, err := n.api().Try(http.MethodPut, "/api/users/"+deviceID(i), fmt.Sprintf(`{"password":%q,"tags":[]}`, password(i))); err != nil {
 				return err
 			}
-			_, err := n.request(http.MethodPut, "/api/permissions/%2F/"+deviceID(i), `{"configure":".*","write":".*","read":".*"}`)
+			_, err := n.api().Try(http.MethodPut, "/api/permissions/%2F/"+deviceID(i), `{"configure":".*","write":".*","read":".*"}`)
 			return err
 		})
 		if err != nil {
 			return err
 		}
 		n.stop(syscall.SIGTERM) // empties the caches
-		n.args = nil
+		n.Argv = n.Argv[:len(n.Argv)-len(noAddressLimit)]
 		if _, err := n.start(); err != nil {
 			return err
 		}
 		conns := make([]*mqttConn, o.users)
 		errs := make([]error, o.users)
 		begin := time.Now()
-		cpu := n.cpu()
+		cpu := n.CPU()
 		_ = inParallel(o.users, o.users, func(i int) error {
-			conns[i], errs[i] = dial(n.mqtt, login{client: deviceID(i), user: deviceID(i), password: password(i), clean: true})
+			conns[i], errs[i] = dial(n.MQTT, login{client: deviceID(i), user: deviceID(i), password: password(i), clean: true})
 			return nil
 		})
 		took := time.Since(begin)
-		cpu = n.cpu() - cpu
+		cpu = n.CPU() - cpu
 		accepted := 0
 		for _, c := range conns {
 			if c != nil {

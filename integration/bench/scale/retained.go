@@ -23,7 +23,7 @@ func manyRetained(o *options) error {
 }
 
 func retain(n *node, count int) error {
-	c, err := dialMQTT(n.mqtt, "retainer", true, false)
+	c, err := dialMQTT(n.MQTT, "retainer", true, false)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,106 @@
+package bench
+
+import (
+	"fmt"
+	"html"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The size of a chart and the edges of its plot area.
+const (
+	chartWidth, chartHeight = 640, 360
+	plotLeft, plotRight     = 80, 610
+	plotTop, plotBottom     = 70, 305
+)
+
+var chartColors = [2]string{"#1f6feb", "#e8590c"}
+
+// chart is a line chart with two logarithmic axes.
+type chart struct {
+	xTitle string
+	xLabel func(int) string
+	xs     []int // at least two positive values, in increasing order
+}
+
+// chartLine has a positive value for each of a chart's xs.
+type chartLine struct {
+	name, color string
+	dashed      bool
+	ys          []float64
+}
+
+// logScale returns a function that maps low..high logarithmically to start..end.
+func logScale(low, high, start, end float64) func(float64) float64 {
+	return func(v float64) float64 { return start + (end-start)*math.Log(v/low)/math.Log(high/low) }
+}
+
+// svg returns the chart as a document.
+func (c chart) svg(title string, lines []chartLine) string {
+	var ys []float64
+	for _, line := range lines {
+		ys = append(ys, line.ys...)
+	}
+	low := int(math.Floor(math.Log10(slices.Min(ys))))
+	high := max(int(math.Ceil(math.Log10(slices.Max(ys)))), low+1)
+	toX := logScale(float64(c.xs[0]), float64(c.xs[len(c.xs)-1]), plotLeft, plotRight)
+	toY := logScale(math.Pow10(low), math.Pow10(high), plotBottom, plotTop)
+
+	var out svgWriter
+	out.add(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="#24292f" role="img">`, chartWidth, chartHeight)
+	out.add(`<title>%s</title>`, html.EscapeString(title))
+	out.add(`<rect width="100%%" height="100%%" fill="white"/>`)
+	out.add(`<text x="%d" y="24" font-weight="bold">%s</text>`, plotLeft, html.EscapeString(title))
+	out.text((plotLeft+plotRight)/2, plotBottom+42, "middle", c.xTitle)
+	for power := low; power <= high; power++ {
+		value := math.Pow10(power)
+		label := strconv.FormatFloat(value, 'f', -1, 64)
+		if power >= 0 {
+			label = thousands(int(value))
+		}
+		out.polyline("#d0d7de", 1, false, plotLeft, toY(value), plotRight, toY(value))
+		out.text(plotLeft-8, toY(value)+4, "end", label)
+	}
+	for _, value := range c.xs {
+		x := toX(float64(value))
+		out.polyline("#eaeef2", 1, false, x, plotTop, x, plotBottom)
+		out.text(x, plotBottom+20, "middle", c.xLabel(value))
+	}
+	for i, line := range lines {
+		var points []float64
+		for j, value := range line.ys {
+			x, y := toX(float64(c.xs[j])), toY(value)
+			points = append(points, x, y)
+			out.add(`<circle cx="%.1f" cy="%.1f" r="3" fill="%s"/>`, x, y, line.color)
+		}
+		out.polyline(line.color, 2, line.dashed, points...)
+		legend := float64(plotLeft + 135*i)
+		out.polyline(line.color, 2, line.dashed, legend, 46, legend+24, 46)
+		out.text(legend+30, 50, "start", line.name)
+	}
+	out.add(`</svg>`)
+	return out.String()
+}
+
+// svgWriter collects one element per line.
+type svgWriter struct{ strings.Builder }
+
+func (w *svgWriter) add(format string, args ...any) {
+	w.WriteString(fmt.Sprintf(format, args...) + "\n")
+}
+
+func (w *svgWriter) text(x, y float64, anchor, content string) {
+	w.add(`<text x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, x, y, anchor, html.EscapeString(content))
+}
+
+// polyline draws a line through points, which holds x and y in turn.
+func (w *svgWriter) polyline(color string, width int, dashed bool, points ...float64) {
+	dashes := "none"
+	if dashed {
+		dashes = "5 4"
+	}
+	list := strings.Trim(fmt.Sprintf("%.1f", points), "[]")
+	w.add(`<polyline points="%s" fill="none" stroke="%s" stroke-width="%d" stroke-dasharray="%s"/>`, list, color, width, dashes)
+}
