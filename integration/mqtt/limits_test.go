@@ -130,7 +130,7 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 	settings := map[string]string{
 		"max_subscriptions": "2", "max_subscription_bytes": "100", "max_filter_levels": "3", "max_client_id": "64",
 		"max_user_properties": "1", "max_packet": "2048", "max_connect_packet": "1024", "max_awaiting_pubrel": "1",
-		"max_takeovers": "1", "takeover_burst": "1", "max_resume_state": "1024", "max_unsubscribed_bytes": "1", "max_unsubscribed_shares": "1",
+		"max_takeovers": "1",
 	}
 	var args []string
 	for key, value := range settings {
@@ -169,31 +169,48 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 	if _, a := connect(t, b.Addresses, device); a.Code != wire.PacketTooLarge {
 		t.Errorf("CONNACK for a will with two user properties: got 0x%02x %q, want 0x95", a.Code, a.Reason)
 	}
-	open(t, b.Addresses, v5("twin"))
-	open(t, b.Addresses, v5("twin"))
+	for range 11 { // the first is no takeover
+		open(t, b.Addresses, v5("twin"))
+	}
 	if _, a := connect(t, b.Addresses, v5("twin")); a.Code != wire.QuotaExceeded {
-		t.Errorf("CONNACK for a second takeover: got 0x%02x %q, want 0x97", a.Code, a.Reason)
+		t.Errorf("CONNACK for the eleventh takeover: got 0x%02x %q, want 0x97", a.Code, a.Reason)
 	}
-
-	// These limits refuse nothing and are only logged.
-	p = open(t, b.Addresses, v5("slow"))
-	for _, filter := range []string{"$share/g/a", "$share/g/b"} {
-		p.mustSubscribe(filter, 1)
-		p.unsubscribe(filter)
-	}
-	p.mustSubscribe("removed", 1)
-	p.mustSubscribe("kept", 1)
-	pub := client()
-	pub.publish("removed", "m")
-	p.message()
-	p.unsubscribe("removed")
-	for range 20 {
-		pub.publish("kept", "m")
-		p.message()
-	}
-	p.bye()
 
 	for key := range settings {
 		harness.Wait(t, harness.Timeout, "a warning that names mqtt."+key, func() bool { return strings.Contains(b.Output(), "mqtt."+key+")") })
 	}
+}
+
+// The limits on what a connection keeps for resending refuse nothing, and are only logged.
+func TestLimitsOnResendingAreLogged(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	wantWarning := func(text string) {
+		t.Helper()
+		harness.Wait(t, harness.Timeout, "the warning "+text, func() bool { return strings.Contains(b.Output(), text) })
+	}
+	p, pub := open(t, b.Addresses, v5("slow")), open(t, b.Addresses, clean(wire.V5))
+	for range 257 {
+		p.mustSubscribe("$share/g/a", 1)
+		p.unsubscribe("$share/g/a")
+	}
+	wantWarning("too many removed shared subscriptions")
+
+	p.mustSubscribe("removed", 1)
+	pub.publish("removed", strings.Repeat("x", 5<<20))
+	p.message()
+	p.unsubscribe("removed")
+	wantWarning("too many bytes in flight at UNSUBSCRIBE")
+
+	const retained = 150 // the resume state holds their names
+	for i := range retained {
+		pub.retain(1, fmt.Sprint("kept/", i, strings.Repeat("x", 60_000)), "m")
+	}
+	p.mustSubscribe("kept/#", 1)
+	for range retained {
+		p.message()
+	}
+	p.bye()
+	wantWarning("session resume state is too large")
 }

@@ -402,8 +402,8 @@ func (c *conn) checkControl() error {
 	s.mu.Lock()
 	n := s.control
 	s.mu.Unlock()
-	if limit := c.server.limits.UnreadAcks; n > limit {
-		return newError(wire.QuotaExceeded, fmt.Sprintf("client is not reading its acknowledgements (limit %d bytes, mqtt.max_unread_acks)", limit))
+	if n > maxUnreadAcks {
+		return newError(wire.QuotaExceeded, fmt.Sprintf("client is not reading its acknowledgements (limit %d bytes)", maxUnreadAcks))
 	}
 	return nil
 }

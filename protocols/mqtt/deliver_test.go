@@ -245,7 +245,7 @@ func TestUnreadResponses(t *testing.T) {
 		p, _ := r.connect(v4("a"))
 		pings := bytes.Repeat(wiretest.AppendPingreq(nil), 16<<10)
 		for n := 0; ; n++ {
-			if n > 2*(Limits{}).withDefaults().UnreadAcks/len(pings) {
+			if n > 2*maxUnreadAcks/len(pings) {
 				t.Fatal("the client was not disconnected")
 			}
 			_ = p.c.SetWriteDeadline(time.Now().Add(2 * lastWrite))

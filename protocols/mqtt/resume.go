@@ -39,9 +39,9 @@ func (c *conn) resumeState() []byte {
 		}
 	}
 	s.mu.Unlock()
-	state, complete := k.encode(c.server.limits.ResumeState)
+	state, complete := k.encode(maxResumeState)
 	if !complete {
-		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %d bytes, mqtt.max_resume_state)", c.server.limits.ResumeState),
+		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %d bytes)", maxResumeState),
 			"the excess queued messages are resent with new packet IDs, and other excess messages are not resent")
 	}
 	return state

@@ -15,6 +15,18 @@ import (
 // protocol is the front-end's name in listings and metrics.
 const protocol = "mqtt"
 
+const (
+	// maxResumeState limits a session's encoded resumeState in bytes. Deliveries that do not fit
+	// are redelivered by their share groups under new packet IDs.
+	maxResumeState = 8 << 20
+	// maxUnsubscribedCopies limits a connection's copies of messages that were in flight at
+	// UNSUBSCRIBE, in bytes. Messages beyond it are not resent.
+	maxUnsubscribedCopies = 4 << 20
+	// maxUnreadAcks limits the unsent acks and responses in bytes. A client that exceeds it by not
+	// reading is disconnected.
+	maxUnreadAcks = 1 << 20
+)
+
 // Limits bound what one connection may use. Zero fields have the default.
 type Limits struct {
 	// ConnectTimeout is how long a client may take to send CONNECT (10 s).
@@ -31,15 +43,6 @@ type Limits struct {
 	// UserProperties limits the user properties of one CONNECT, will, PUBLISH, SUBSCRIBE or
 	// UNSUBSCRIBE (1,024). Those of other packets are skipped.
 	UserProperties int
-	// ResumeState limits a session's encoded resumeState in bytes (8 MiB). Deliveries that
-	// do not fit are redelivered by their share groups under new packet IDs.
-	ResumeState int
-	// UnsubscribedCopies limits a connection's copies of messages that were in flight at
-	// UNSUBSCRIBE, in bytes (4 MiB). Messages beyond it are not resent.
-	UnsubscribedCopies int
-	// UnreadAcks limits the unsent acks and responses in bytes (1 MiB). A client that
-	// exceeds it by not reading is disconnected.
-	UnreadAcks int
 	// ReceiveMaximum limits a client's unacknowledged QoS 1 and 2 publishes (4,096). MQTT
 	// 5 clients learn it from CONNACK; for 3.1.1 clients, reading pauses at the limit.
 	ReceiveMaximum int
@@ -84,9 +87,6 @@ func (l Limits) withDefaults() Limits {
 	set(&l.ClientID, 8192)
 	set(&l.Filters, 20_000)
 	set(&l.UserProperties, 1024)
-	set(&l.ResumeState, 8<<20)
-	set(&l.UnsubscribedCopies, 4<<20)
-	set(&l.UnreadAcks, 1<<20)
 	set(&l.ReceiveMaximum, 4096)
 	set(&l.InFlight, 1024)
 	set(&l.InFlight311, 256)

@@ -330,7 +330,7 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 	}
 	s := &c.out
 	var slots []slot
-	space, exceeded := c.server.limits.UnsubscribedCopies, false
+	space, exceeded := maxUnsubscribedCopies, false
 	s.mu.Lock()
 	for _, e := range s.win.slots {
 		if e.awaitsAck() && deleted[e.subscriber.filter] {
@@ -357,7 +357,7 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 		})
 	}
 	if exceeded {
-		c.warnLimit(fmt.Sprintf("too many bytes in flight at UNSUBSCRIBE (limit %d, mqtt.max_unsubscribed_bytes)", c.server.limits.UnsubscribedCopies),
+		c.warnLimit(fmt.Sprintf("too many bytes in flight at UNSUBSCRIBE (limit %d)", maxUnsubscribedCopies),
 			"the excess messages are not resent after a reconnect")
 	}
 	return copies

@@ -2,7 +2,8 @@
 // file, TRIVIUM_SECTION_KEY environment variables and flags, in increasing priority.
 //
 // Each section is a struct and each setting is a tagged field. To add a setting, add
-// a field and run go generate, which rewrites docs/reference/configuration.md.
+// a field and run go generate, which rewrites docs/reference/configuration.md. A value
+// that operators have no reason to change is a constant, not a setting.
 package config
 
 //go:generate go test -run TestReferenceIsCurrent -update

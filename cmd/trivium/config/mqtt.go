@@ -42,12 +42,7 @@ type MQTT struct {
 	MaxUserProperties      int           `key:"max_user_properties" default:"1024" min:"1" max:"16384" about:"maximum user properties per MQTT CONNECT, will, PUBLISH, SUBSCRIBE or UNSUBSCRIBE"`
 	MaxAwaitingPubrel      int           `key:"max_awaiting_pubrel" default:"8192" min:"1" max:"65535" about:"maximum QoS 2 publishes awaiting PUBREL per MQTT session"`
 	MaxAwaitingPubrelTotal int           `key:"max_awaiting_pubrel_total" default:"2000000" min:"1" about:"maximum QoS 2 publishes awaiting PUBREL over all MQTT sessions"`
-	MaxTakeovers           int           `key:"max_takeovers" default:"30" min:"1" about:"maximum takeovers of one MQTT session per minute, after mqtt.takeover_burst"`
-	TakeoverBurst          int           `key:"takeover_burst" default:"10" min:"1" about:"takeovers of one MQTT session that are allowed before mqtt.max_takeovers applies"`
-	MaxResumeState         Bytes         `key:"max_resume_state" default:"8MiB" min:"1024" max:"15728640" about:"maximum size of the record of in-flight deliveries that an MQTT session keeps for its next connection"`
-	MaxUnsubscribedBytes   Bytes         `key:"max_unsubscribed_bytes" default:"4MiB" min:"1" max:"15728640" about:"maximum size of in-flight messages that an MQTT connection keeps for resending after UNSUBSCRIBE"`
-	MaxUnsubscribedShares  int           `key:"max_unsubscribed_shares" default:"256" min:"1" max:"100000" about:"maximum removed shared subscriptions per MQTT connection whose in-flight messages can still be acknowledged"`
-	MaxUnreadAcks          Bytes         `key:"max_unread_acks" default:"1MiB" min:"1024" about:"size of acknowledgements that an MQTT client may leave unread before it is disconnected"`
+	MaxTakeovers           int           `key:"max_takeovers" default:"30" min:"1" about:"maximum takeovers of one MQTT session per minute, after the first ten"`
 	WriteTimeout           time.Duration `key:"write_timeout" default:"30s" min:"1s" about:"time in which an MQTT client must read 128 KiB of pending output"`
 	SysInterval            time.Duration `key:"sys_interval" default:"10s" min:"1s" about:"time between updates of the statistics under $SYS/broker"`
 }

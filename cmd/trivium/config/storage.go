@@ -41,11 +41,11 @@ func (c *Config) Limits() broker.Limits {
 		Retained: retained.Limits{Messages: c.Retained.Messages, Bytes: int64(c.Retained.Bytes)},
 		Sessions: session.Limits{
 			BacklogBytes: int64(c.Backlog.Bytes), BacklogAge: c.Backlog.Age, SystemInterval: c.MQTT.SysInterval,
-			Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers, TakeoverBurst: c.MQTT.TakeoverBurst,
+			Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers,
 			UserSessions: c.MQTT.MaxUserSessions, TenantSubscriptions: c.MQTT.MaxVhostSubscriptions, UserSubscriptions: c.MQTT.MaxUserSubscriptions,
 			Expiry: (c.MQTT.MaxSessionExpiry + time.Second - 1).Truncate(time.Second), QueueQoS0: c.MQTT.QueueQoS0,
 			Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
-			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal, Draining: c.MQTT.MaxUnsubscribedShares,
+			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal,
 		},
 		Transactions: transaction.Limits{Timeout: c.Kafka.MaxTransactionTimeout, Expiry: c.Kafka.TransactionalIDExpiry, IDs: c.Kafka.MaxTransactionalIDs},
 	}

@@ -42,8 +42,7 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
 		InFlight: c.MQTT.MaxInFlight, InFlight311: c.MQTT.MaxInFlightV3,
 		ConnectSize: int(c.MQTT.MaxConnectPacket), ClientID: int(c.MQTT.MaxClientID), Filters: c.MQTT.MaxSubscriptions,
-		UserProperties: c.MQTT.MaxUserProperties, UnreadAcks: int(c.MQTT.MaxUnreadAcks), WriteTimeout: c.MQTT.WriteTimeout,
-		ResumeState: int(c.MQTT.MaxResumeState), UnsubscribedCopies: int(c.MQTT.MaxUnsubscribedBytes),
+		UserProperties: c.MQTT.MaxUserProperties, WriteTimeout: c.MQTT.WriteTimeout,
 	}})
 }
 

@@ -87,12 +87,12 @@ func (r *record) throttleTakeover() (time.Duration, error) {
 	delay := token.DelayFrom(now)
 	if delay > takeoverWait {
 		token.CancelAt(now)
-		return 0, kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many session takeovers (limit %d per minute, mqtt.max_takeovers) after the first %d (mqtt.takeover_burst); several clients may be using the same client ID",
+		return 0, kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many session takeovers (limit %d per minute, mqtt.max_takeovers) after the first %d; several clients may be using the same client ID",
 			l.Takeovers, l.TakeoverBurst)
 	}
 	if delay > 0 {
 		r.m.limitLog.Warn().Str("client", r.clientID).Dur("delay", delay).
-			Msg("too many session takeovers (mqtt.max_takeovers, mqtt.takeover_burst); the connection is delayed")
+			Msg("too many session takeovers (mqtt.max_takeovers); the connection is delayed")
 	}
 	return delay, nil
 }

@@ -59,9 +59,6 @@ type Limits struct {
 	// two clients with the same ID that keep displacing each other: a connection waits, and is
 	// refused if the wait would exceed five seconds.
 	Takeovers, TakeoverBurst int
-	// Draining limits the consumers that a connection keeps for removed shared subscriptions
-	// (256). Beyond it the oldest one's unacked deliveries are requeued.
-	Draining int
 	// BacklogBytes and BacklogAge limit a session's backlog per filter (256 MiB, 7 days). Beyond
 	// them the oldest messages are dropped.
 	BacklogBytes int64
@@ -80,7 +77,6 @@ func (l Limits) withDefaults() Limits {
 	setDefault(&l.AllPacketIDs, 2_000_000)
 	setDefault(&l.Takeovers, 30)
 	setDefault(&l.TakeoverBurst, 10)
-	setDefault(&l.Draining, 256)
 	setDefault(&l.BacklogBytes, 256<<20)
 	setDefault(&l.BacklogAge, 7*24*time.Hour)
 	return l

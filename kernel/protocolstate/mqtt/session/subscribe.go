@@ -428,15 +428,18 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 	return existed, err
 }
 
+// maxDraining limits the consumers that a connection keeps for removed shared subscriptions.
+// Beyond it the oldest one's unacked deliveries are requeued.
+const maxDraining = 256
+
 // drain stops consumers and keeps them until the attachment ends.
 func (h *Session) drain(consumers []*consume.Consumer) {
 	for _, m := range consumers {
 		m.Drain()
-		limit := h.s.cfg.Limits.Draining
 		h.draining = append(h.draining, m)
-		if len(h.draining) > limit {
-			h.s.limitLog.Warn().Str("client", h.clientID).Int("limit", limit).
-				Msg("too many removed shared subscriptions on one connection (mqtt.max_unsubscribed_shares); any unacknowledged messages of the oldest are requeued")
+		if len(h.draining) > maxDraining {
+			h.s.limitLog.Warn().Str("client", h.clientID).Int("limit", maxDraining).
+				Msg("too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
 			h.draining[0].Leave()
 			h.draining = slices.Delete(h.draining, 0, 1)
 		}
