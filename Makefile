@@ -19,9 +19,10 @@ GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipp
 	$(GO) test -json -count=1 -p $(JOBS)
 # The longest-running packages start first. PACKAGES selects others.
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
-# Nearly all tests of these packages are slow, so `make test` does not compile them.
-SLOW_PACKAGES := /integration/(bench|cluster|crash|differential|faults|guides|harness|monitoring|pressure|roundtrip|soak|tiered|tokens)$$
-FAST_PACKAGES = $$($(GO) list $(ALL_PACKAGES) | grep -Ev '$(SLOW_PACKAGES)')
+# `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
+# package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
+FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp kafka http mixed pubsub shovels quota exchangelog routes serve formats arch mutants) \
+	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/mqtt/wire ./cmd/trivium/config
 RACE_PACKAGES ?= ./kernel/broker ./kernel/control/topology ./kernel/delivery/consume ./kernel/protocolstate/kafka/consumergroup ./kernel/delivery/publish ./kernel/delivery/retained ./kernel/broker/status ./kernel/control/users ./kernel/node/datadir ./kernel/rules/auth ./metasvc/rpc ./kernel/protocolstate/mqtt/session ./sharegroup/... ./storage/... ./protocols/...
 
 .PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
@@ -38,7 +39,7 @@ demo: build ## publish over MQTT, consume over AMQP, replay over Kafka; then all
 test: build ## the fast tests, with Go clients against the real binary; needs only Go
 	$(GOTEST) -short -timeout 15m $(or $(PACKAGES),$(FAST_PACKAGES))
 
-test-full: build clients ## the fast and the slow tests: clusters, crashes, Python, Node.js and C clients
+test-full: build clients ## all tests: every package, clusters, crashes, Python, Node.js and C clients
 	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
 
 .PHONY: generate
@@ -87,6 +88,10 @@ race: ## all unit tests under the race detector; needs a C compiler
 
 race-short: ## the part of `make race` that CI runs
 	CGO_ENABLED=1 $(GO) test -race -short -timeout 15m $(RACE_PACKAGES)
+
+.PHONY: race-build
+race-build: # compiles what race-short needs
+	CGO_ENABLED=1 $(GO) list -race -test -export $(RACE_PACKAGES) >/dev/null
 
 clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh

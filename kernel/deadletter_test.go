@@ -55,7 +55,8 @@ func TestMoveEndsACycle(t *testing.T) {
 			t.Errorf("cycle with %s after a move to b and an expiry there: got %t, want %t", queue, got, want)
 		}
 	}
-	if list = AddDeath(list, Death{Queue: "a", Reason: DiedExpired}); !DeathCycle(list, "b") {
+	list = AddDeath(list, Death{Queue: "a", Reason: DiedExpired})
+	if !DeathCycle(list, "b") {
 		t.Errorf("cycle with b after another round: got none in %+v, want one", list)
 	}
 }

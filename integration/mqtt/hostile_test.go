@@ -46,7 +46,7 @@ func TestAnnouncedLengths(t *testing.T) {
 		t.Errorf("heap grew by %d bytes", grown)
 	}
 	c := dial(t, n)
-	c.send([]byte{0x10, 0x80, 0x80, 0x08}) // 128 KiB of CONNECT
+	c.send([]byte{0x10, 0x80, 0x80, 0x20}) // 512 KiB of CONNECT, which exceeds the limit
 	c.wantEnd(0)
 }
 
