@@ -81,7 +81,7 @@ func kernelLayer(folder string) int {
 // run at the leader of a data group. All others use package datagroup, which works on any node.
 var storeUsers = []string{
 	"kernel/broker/brokertest", "kernel/node", "kernel/datagroup/store",
-	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader", "kernel/protocolstate/mqtt/inbox", "kernel/delivery/publish", "kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
+	"kernel/protocolstate/kafka/consumergroup", "kernel/datagroup/leader", "kernel/protocolstate/mqtt/inbox", "kernel/delivery/deadletter", "kernel/delivery/delay", "kernel/delivery/retained", "kernel/protocolstate/mqtt/session", "kernel/broker/status",
 	"kernel/delivery/shovel", "kernel/protocolstate/kafka/transaction",
 }
 

@@ -231,7 +231,7 @@ func TestDeadLettersKeepGrantUntilRevocation(t *testing.T) {
 	must(t, n.RevokeIdentity(soon(t), "ext:idp:app"))
 	must(t, n.RestoreIdentity(soon(t), "ext:idp:app"))
 	must(t, ch.Publish("", "q", false, false, amqp.Publishing{}))
-	harness.Wait(t, harness.Timeout, "the dead letter to be kept", func() bool { return n.Publish.DeniedDeadLetters() > 0 })
+	harness.Wait(t, harness.Timeout, "the dead letter to be kept", func() bool { return n.DeadLetters.Denied() > 0 })
 }
 
 func TestTransactionOfExternalIdentityReachesMQTT(t *testing.T) {

@@ -25,6 +25,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
+	"github.com/trivium-mq/trivium/kernel/delivery/delay"
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -57,6 +59,7 @@ type Broker struct {
 	Transient      *transient.Service
 	Quotas         *quota.Service
 	Publish        *publish.Service
+	DeadLetters    *deadletter.Service
 	Shovels        *shovel.Service
 	Retained       *retained.Service
 	Inboxes        *inbox.Service
@@ -67,6 +70,7 @@ type Broker struct {
 	Backups        *backup.Service
 
 	replies *directreply.Service
+	delays  *delay.Service
 	traffic *kernel.Traffic
 	events  *clientevent.Log
 
@@ -181,8 +185,12 @@ func (b *Broker) startServices() {
 	})
 	b.Publish = publish.New(publish.Config{
 		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
-		Replies: b.replies, Quotas: b.Quotas, Discards: discards, Now: cfg.Now, Logger: b.log,
+		Replies: b.replies, Quotas: b.Quotas, Discards: discards, Logger: b.log,
 	})
+	b.DeadLetters = deadletter.New(deadletter.Config{
+		View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Now: cfg.Now, Logger: b.log,
+	})
+	b.delays = delay.New(delay.Config{View: b.View, Host: b.Host, Publish: b.Publish, DeadLetters: b.DeadLetters, Discards: discards, Logger: b.log})
 	b.Shovels = shovel.New(shovel.Config{
 		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
 		Quotas: b.Quotas, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
@@ -197,7 +205,7 @@ func (b *Broker) startServices() {
 	})
 	b.Status = status.New(status.Config{
 		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
-		Sessions: b.Sessions, Shovels: b.Shovels, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
+		Sessions: b.Sessions, Shovels: b.Shovels, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
 	})
 	b.Backups = backup.NewService(backup.Config{
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
@@ -496,6 +504,8 @@ func (b *Broker) close(ctx context.Context) error {
 	b.Status.Close()
 	b.ConsumerGroups.Close()
 	b.Publish.Close()
+	b.DeadLetters.Close()
+	b.delays.Close()
 	b.Quotas.Close()
 	b.Retained.Close()
 	b.replies.Close()

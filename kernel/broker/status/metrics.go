@@ -80,12 +80,12 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It computes the metrics at scrape time, off the message
 // path, and calls no other node.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
-	deadLetters, kept := s.cfg.Publish.DeadLetters()
+	deadLetters, kept := s.cfg.DeadLetters.Counts()
 	logins := s.cfg.Users.LoginStats()
 	for d, v := range map[*prometheus.Desc]uint64{
 		descRedelivered: s.redelivered(), descDeadLetters: deadLetters, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
 		descLoginsFailed: logins.Failed.Load(), descLoginsDelayed: logins.Delayed.Load(), descLoginsRefused: logins.Refused.Load(),
-		descLoginsBans: logins.Bans.Load(), descDenied: s.cfg.Publish.DeniedDeadLetters(),
+		descLoginsBans: logins.Bans.Load(), descDenied: s.cfg.DeadLetters.Denied(),
 		descWithheld: s.cfg.Publish.WithheldFromLogs(),
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))

@@ -26,6 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
@@ -57,19 +58,20 @@ type Connection struct {
 
 // Config holds the dependencies of a Service. All are required.
 type Config struct {
-	Node     *node.Node
-	View     *metacache.View
-	Router   *rpc.Router
-	Groups   *datagroup.Client
-	Host     *leader.Host
-	Users    *users.Manager
-	Publish  *publish.Service
-	Retained *retained.Service
-	Sessions *session.Service
-	Shovels  *shovel.Service
-	Traffic  *kernel.Traffic
-	Clients  Clients
-	Events   *clientevent.Log
+	Node        *node.Node
+	View        *metacache.View
+	Router      *rpc.Router
+	Groups      *datagroup.Client
+	Host        *leader.Host
+	Users       *users.Manager
+	Publish     *publish.Service
+	DeadLetters *deadletter.Service
+	Retained    *retained.Service
+	Sessions    *session.Service
+	Shovels     *shovel.Service
+	Traffic     *kernel.Traffic
+	Clients     Clients
+	Events      *clientevent.Log
 }
 
 // Service answers queries about the cluster. It is also the prometheus.Collector of this node's

@@ -73,9 +73,9 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 		return err
 	}
 	var done kernel.Completion = p.sink
-	targets := to.target.set
+	a := Append{target: &to.target, batch: batch, transaction: txn}
 	if txn.Number != 0 {
-		targets = to.alone.set
+		a.target = &to.alone
 	} else if len(to.copies)+len(to.live) > 0 {
 		for i := range to.copies {
 			if err := to.copies[i].group.Wait(p.stop); err != nil {
@@ -83,14 +83,13 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 			}
 		}
 		if p.copier == nil {
-			p.copier = &copier{sink: p.sink, failFast: p.failFast, copied: &p.s.copied, feed: p.s.newBatchFeed(p.tenant.Name(), p.origin, p.stop)}
+			p.copier = &copier{sink: p.sink, copied: &p.s.copied, feed: p.s.newBatchFeed(p.tenant.Name(), p.origin, p.stop)}
+			p.copier.request.FailFast = p.request.FailFast
 		}
 		done = &batchCopy{copier: p.copier, from: to.target.set.Partitions[0], to: to.copies, live: to.live, name: name, batch: bytes.Clone(batch)}
 	}
-	p.request = datagroup.Append{Targets: targets, Batch: batch, Transaction: txn, FailFast: p.failFast}
-	err := to.target.group.Append(&p.request, done, token)
-	p.request.Batch = nil
-	if err != nil {
+	p.request.Sequence = nil
+	if err := p.append(&a, done, token); err != nil {
 		return err
 	}
 	p.sent++
@@ -133,15 +132,20 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	loc := topic.LocationOf(part.Index)
 	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, identified: table.RecordsIdentity(topic.Name)}
 	to.alone = p.s.newTarget(loc, table.Revision(), part)
-	for _, linked := range p.s.targets(table.Revision(), m.Topics, nil) { // at most one
-		if linked.location == loc {
-			to.target.set.Partitions = append(to.target.set.Partitions, linked.set.Partitions...)
+	for _, t := range p.s.subscriberTargets(table.Revision(), &m) {
+		if t.location == loc && t.names == nil {
+			to.target.set.Partitions = append(to.target.set.Partitions, t.set.Partitions...)
 		} else {
-			to.copies = append(to.copies, linked)
+			to.copies = append(to.copies, t)
 		}
 	}
-	to.copies = p.s.appendInboxes(to.copies, m.Inboxes, m.Names)
 	return to
+}
+
+// subscriberTargets returns the targets of a routing.Table.Subscribers match: the topic of shared MQTT
+// subscriptions, if there is one, and the inboxes.
+func (s *Service) subscriberTargets(revision uint64, m *routing.Match) []target {
+	return s.appendInboxes(s.targets(revision, m.Topics, nil), m.Inboxes, m.Names)
 }
 
 // decompressor decodes Kafka batches.
@@ -188,8 +192,8 @@ func (f *batchFeed) send(list []*routing.Subscription, name string, batch []byte
 // recognizes is copied again, unless this node knows that the first copies are stored. The
 // durable targets then drop it by its copyID.
 type copier struct {
+	appender // used by run
 	sink     *sink
-	failFast bool // datagroup.Append.FailFast
 	copied   *copiedBatches
 	feed     *batchFeed // used by run
 
@@ -235,19 +239,13 @@ func (b *batchCopy) appendCopies() {
 		return
 	}
 	b.feed.send(b.live, b.name, b.batch)
-	var key kernel.IdempotencyKey
+	var id kernel.DedupID
 	if outcome.idempotent {
-		key.ID = copyID(outcome.id, b.batch)
+		id = copyID(outcome.id, b.batch)
 	}
 	record.ClearProducer(b.batch)
 	j := &joint{to: outcome, token: b.token, pending: 1}
-	for i := range b.to {
-		to := &b.to[i]
-		j.Hold()
-		if err := to.group.Append(&datagroup.Append{Targets: to.set, Batch: b.batch, Key: key, Names: to.names, FailFast: b.failFast}, j, 0); err != nil {
-			j.Completed(0, kernel.Result{Err: err})
-		}
-	}
+	b.appendAll(batchAppends(b.to, b.batch, id), j)
 	j.Release()
 }
 

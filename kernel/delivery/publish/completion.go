@@ -2,6 +2,7 @@ package publish
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -97,8 +98,18 @@ func (s *sink) close() {
 	s.to = nil
 }
 
-// joint reports one outcome for a publish with several parts: appends to data groups, and
-// deliveries to subscribers on other nodes. The publisher holds it until it has started them all.
+// completionFunc is a kernel.Completion for one outcome.
+type completionFunc func(kernel.Result)
+
+// Completed implements kernel.Completion.
+func (f completionFunc) Completed(_ uint64, res kernel.Result) { f(res) }
+
+// Flush implements kernel.Completion.
+func (completionFunc) Flush() {}
+
+// joint collects the outcomes of a publish with several parts, whatever its source: appends to data
+// groups, and deliveries to subscribers on other nodes. It reports one outcome after the last.
+// The source holds it until it has started them all.
 // Its outcome is unmatched if that of every inbox is; see inboxOutcome.
 type joint struct {
 	to         kernel.Completion
@@ -110,9 +121,10 @@ type joint struct {
 
 	mu        sync.Mutex
 	pending   int
-	unmatched int   // inboxes that did not want the message
-	stored    bool  // an append has succeeded
-	err       error // of the appends that failed
+	unmatched int             // inboxes that did not want the message
+	stored    bool            // an append has succeeded
+	err       error           // of the appends that failed
+	results   []kernel.Result // if not nil, gets the outcome of each append at its token
 }
 
 // Hold implements transient.Receipt. It also precedes each append.
@@ -131,8 +143,11 @@ func (j *joint) Release() {
 }
 
 // Completed implements kernel.Completion.
-func (j *joint) Completed(_ uint64, res kernel.Result) {
+func (j *joint) Completed(token uint64, res kernel.Result) {
 	j.mu.Lock()
+	if j.results != nil {
+		j.results[token] = res
+	}
 	if res.Unmatched {
 		j.unmatched++
 	}
@@ -176,4 +191,9 @@ func severity(err error) int {
 // partlyStored is the outcome of a publish that the client must repeat to complete it.
 func partlyStored(cause error) error {
 	return kernel.Errorf(kernel.CodeUnknown, "", "", "the message was stored in only some of its topics: %v", cause)
+}
+
+// Rejected reports whether an append failed because a queue is full or the message too large for it.
+func Rejected(err error) bool {
+	return errors.Is(err, kernel.ErrQueueFull) || kernel.CodeOf(err) == kernel.CodeTooLarge
 }

@@ -114,7 +114,7 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	m.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "free", 1, 0)
 	brokertest.Until(t, "the dead letter was retried three times", func() bool {
-		_, retries := b.Publish.DeadLetters()
+		_, retries := b.DeadLetters.Counts()
 		return retries >= 3
 	})
 	awaitCounts(t, c, "free", 1, 0)

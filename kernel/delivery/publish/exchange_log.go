@@ -143,15 +143,6 @@ func (o logInboxOutcome) Completed(token uint64, res kernel.Result) {
 	o.Completion.Completed(token, res)
 }
 
-// awaitedOutcome receives the outcome of one publish. Its capacity is 1.
-type awaitedOutcome chan error
-
-// Completed implements kernel.Completion.
-func (c awaitedOutcome) Completed(_ uint64, res kernel.Result) { c <- res.Err }
-
-// Flush implements kernel.Completion.
-func (awaitedOutcome) Flush() {}
-
 // logReturned stores a mandatory message without matches in its exchange logs. returned is
 // kernel.PublishOptions.Returned. If it is nil, logReturned waits for the outcome.
 func (p *Publisher) logReturned(to *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
@@ -167,9 +158,9 @@ func (p *Publisher) logReturned(to *resolvedRoute, r *kernel.Record, returned *f
 		*returned = j.Release
 		return nil
 	}
-	outcome := make(awaitedOutcome, 1)
-	p.more = false
-	if err := p.sendReturned(to, r, outcome); err != nil {
+	outcome := make(chan error, 1)
+	p.request.More = false
+	if err := p.sendReturned(to, r, completionFunc(func(res kernel.Result) { outcome <- res.Err })); err != nil {
 		return err
 	}
 	p.sent--

@@ -2,7 +2,6 @@ package publish
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -52,33 +51,26 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 		return err
 	}
 	id := batchID{datagroup.Partition{Topic: topic.ID, Index: partition}, record.BaseOffset(batch)}
-	key := kernel.IdempotencyKey{ID: copyID(id, batch)}
+	dedup := copyID(id, batch)
 	record.ClearProducer(batch)
 	record.Stamp(batch, 0, 0)
 
-	targets := f.s.appendInboxes(f.s.targets(revision, m.Topics, nil), m.Inboxes, m.Names)
-	outcomes := make(outcomeChannel, len(targets))
-	for _, to := range targets {
-		err := to.group.Wait(ctx.Done())
-		if err == nil {
-			err = to.group.Append(&datagroup.Append{Targets: to.set, Batch: batch, Key: key, Names: to.names}, outcomes, 0)
-		}
-		if err != nil {
-			outcomes <- err
-		}
+	outcomes := make(chan []kernel.Result, 1)
+	w := appender{stop: ctx.Done(), pacing: InOrder}
+	w.store(batchAppends(f.s.subscriberTargets(revision, &m), batch, dedup), func(list []kernel.Result) { outcomes <- list })
+	var results []kernel.Result
+	select {
+	case results = <-outcomes:
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 	var failed error
-	for range targets {
-		select {
-		case err := <-outcomes:
-			// A commit cannot be refused, and one full subscription must not stop the producer.
-			if kernel.CodeOf(err) == kernel.CodeTooLarge || errors.Is(err, kernel.ErrQueueFull) {
-				f.s.cfg.Discards.Add(kernel.DiscardPublishFailed, int64(record.Count(batch)), kernel.DiscardSource{Tenant: topic.Tenant, Topic: topic.Name, Err: err})
-			} else if err != nil {
-				failed = err
-			}
-		case <-ctx.Done():
-			return ctx.Err()
+	for _, res := range results {
+		// A commit cannot be refused, and one full subscription must not stop the producer.
+		if Rejected(res.Err) {
+			f.s.cfg.Discards.Add(kernel.DiscardPublishFailed, int64(record.Count(batch)), kernel.DiscardSource{Tenant: topic.Tenant, Topic: topic.Name, Err: res.Err})
+		} else if res.Err != nil {
+			failed = res.Err
 		}
 	}
 	if failed != nil {
@@ -95,12 +87,3 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 	_ = feed.feeder.Drain(draining) // the link counts what it fails to deliver
 	return nil
 }
-
-// outcomeChannel is a kernel.Completion that sends each error, or nil. It needs room for all.
-type outcomeChannel chan error
-
-// Completed implements kernel.Completion.
-func (c outcomeChannel) Completed(_ uint64, res kernel.Result) { c <- res.Err }
-
-// Flush implements kernel.Completion.
-func (outcomeChannel) Flush() {}

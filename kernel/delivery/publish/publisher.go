@@ -19,11 +19,11 @@ import (
 // on another node is an outcome instead. A publish that would be stored in a full tenant fails with
 // an error for which quota.IsFull is true. The caller applies the rates; see quota.Throttle.
 type Publisher struct {
+	appender
 	s        *Service
 	client   *topology.Client // nil for the broker's own $SYS messages
 	tenant   *metacache.Tenant
 	counters *kernel.TrafficCounters
-	stop     <-chan struct{}
 	origin   kernel.ConnectionID
 	sink     *sink
 	sent     uint64             // publishes that will report an outcome to sink
@@ -38,23 +38,18 @@ type Publisher struct {
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
-	// failFast is datagroup.Append.FailFast for all publishes.
-	failFast bool
 	// essential is passed to quota.Storage.Admit for all publishes.
 	essential bool
 
 	// These belong to the current publish.
 	opt        Options
-	more       bool   // kernel.PublishOptions.More
 	generation uint64 // in transient.Service.Retains, if opt.Retain is set
 	joined     bool   // a joint has taken over the generation
 
 	// These are reused, so that a publish does not allocate.
-	message   kernel.TransientMessage
-	request   datagroup.Append
-	steps     []step
-	outcome   *inboxOutcome  // of the last publish to an inbox
-	rewritten *kernel.Record // allocated on first use
+	message kernel.TransientMessage
+	appends []Append      // empty between publishes
+	outcome *inboxOutcome // of the last publish to an inbox
 }
 
 // NewPublisher returns a publisher that acts with c's permissions and reports outcomes to done,
@@ -66,7 +61,7 @@ func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publ
 func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion) *Publisher {
 	return &Publisher{
 		s: s, client: c, tenant: c.Tenant(), counters: c.Counters(), origin: c.ID(),
-		stop: stop, sink: newSink(done), feeder: transient.NewFeeder(stop),
+		appender: appender{stop: stop}, sink: newSink(done), feeder: transient.NewFeeder(stop),
 	}
 }
 
@@ -90,7 +85,7 @@ func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
 // of waiting for the alarm's end. It is for protocols that cannot tell a client that it is
 // blocked. Call it before publishing. It returns p.
 func (p *Publisher) FailFast() *Publisher {
-	p.failFast = true
+	p.request.FailFast = true
 	return p
 }
 
@@ -139,9 +134,9 @@ func (p *Publisher) Close() { p.sink.close() }
 // A target that has seen the message's deduplication ID confirms and drops it. Non-durable
 // subscribers still get duplicates.
 func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
-	p.opt.ID, p.more = opt.ID, opt.More
+	p.opt.ID, p.request.More = opt.ID, opt.More
 	matched, err = p.toExchange(exchange, key, r, &opt, token)
-	p.opt.ID, p.more = kernel.DedupID{}, false
+	p.opt.ID, p.request.More = kernel.DedupID{}, false
 	return matched, err
 }
 

@@ -19,8 +19,15 @@ type rewrite struct {
 	headers []kernel.Header // appended
 }
 
-// compileFor is compile with the binding options applied for a client.
-func (s *Service) compileFor(c *topology.Client, table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
+// Identity is the publisher of a message, as binding options see it. Either field may be empty.
+type Identity struct{ User, ClientID string }
+
+func identityOf(c *topology.Client) Identity {
+	return Identity{User: c.Identity().Name(), ClientID: c.Info().ClientID}
+}
+
+// compileFor is compile with the binding options applied for a publisher.
+func (s *Service) compileFor(from Identity, table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	if len(m.Options) == 0 {
 		return s.compile(table, m, key, name)
 	}
@@ -29,17 +36,17 @@ func (s *Service) compileFor(c *topology.Client, table *routing.Table, m routing
 	})
 	to := s.compile(table, m, key, name)
 	to.matched += len(m.Options)
-	to.partitioned = m.Topics // not nil, so that targetsOf honors a key that the publisher set
+	to.partitioned = m.Topics // not nil, so that appends honors a key that the publisher set
 	for _, o := range m.Options {
-		to.rewrites = append(to.rewrites, newRewrite(c, o, name))
+		to.rewrites = append(to.rewrites, newRewrite(from, o, name))
 	}
 	to.targets = s.appendRewrites(to.revision, to.targets, to.rewrites, []byte(key))
 	return to
 }
 
-func newRewrite(c *topology.Client, o routing.TopicOptions, name string) rewrite {
+func newRewrite(from Identity, o routing.TopicOptions, name string) rewrite {
 	w := rewrite{topic: o.Topic}
-	user, client := c.Identity().Name(), c.Info().ClientID
+	user, client := from.User, from.ClientID
 	switch levels := strings.Split(name, "/"); {
 	case o.Key == routing.KeyClientID && client != "":
 		w.key = []byte(client)

@@ -17,7 +17,7 @@ import (
 type resolvedRoute struct {
 	targets      []target  // one per data group, followed by inboxes
 	inboxes      []target  // only their leaders know whether they want the message
-	delayed      []target  // one per delayed exchange; only in dynamic results
+	delayed      []Append  // one per delayed exchange; only in dynamic results
 	rewrites     []rewrite // their topics are in targets but not in partitioned
 	live         []*routing.Subscription
 	replies      []string         // direct reply-to addresses
@@ -33,22 +33,6 @@ type resolvedRoute struct {
 	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
 	logs         routeLogs
 	keyless      keylessTargets
-}
-
-// targetsOf returns the appends that store r, whose deduplication ID is id.
-func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record, id kernel.DedupID) []target {
-	targets := to.targets
-	switch {
-	case to.partitioned == nil:
-	case len(r.Key) == 0:
-		targets = to.keylessTargets(s, r, id)
-	case string(r.Key) != to.key:
-		targets = to.targetsFor(s, r.Key)
-	}
-	if to.delayed != nil || to.logs.inboxes != nil {
-		return slices.Concat(targets, to.delayed, to.logs.inboxes)
-	}
-	return targets
 }
 
 // targetsFor returns to.targets for the partitions that key selects.
@@ -218,7 +202,7 @@ func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange,
 	if err := from.Rights.Err(); err != nil {
 		return &resolvedRoute{err: err}
 	}
-	p := s.compileFor(c, table, m, key, nameAt(exchange, key))
+	p := s.compileFor(identityOf(c), table, m, key, nameAt(exchange, key))
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.noQueue = noQueue
@@ -270,7 +254,7 @@ func (s *Service) resolveName(c *topology.Client, table *routing.Table, name str
 	if err := from.Rights.Err(); err != nil {
 		return &resolvedRoute{err: err}
 	}
-	p := s.compileFor(c, table, m, name, name)
+	p := s.compileFor(identityOf(c), table, m, name, name)
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.traffic = s.countersOf(c.Tenant().Name(), kernel.ExchangeTopic)
@@ -300,6 +284,7 @@ type dynamic struct {
 	name   string        // MQTT topic name of the message; empty for a publish to an exchange
 	s      *Service
 	client *topology.Client // nil for the broker's own messages
+	from   Identity         // of the current message
 
 	table *routing.Table
 	known []dynamicRoute // hash table by topic set; length is a power of two
@@ -347,7 +332,7 @@ func (d *dynamic) begin(r *kernel.Record) {
 	d.msg.Reset()
 	d.msg.Record, d.msg.Draw = r, rand.Uint64()
 	if d.client != nil {
-		d.msg.Sender = d.client.Sender()
+		d.msg.Sender, d.from = d.client.Sender(), identityOf(d.client)
 	} else {
 		d.msg.Sender, d.msg.System = topology.Sender{Rights: d.s.cfg.View.Directory().AllRights()}, true
 	}
@@ -366,7 +351,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	d.to.addReplies(m.Replies)
 	if len(m.Delayed) > 0 {
-		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More)
+		d.to.delayed = d.s.holdBack(table, m, &d.msg, d.from)
 	}
 	d.msg.Release()
 	// A publish to ExchangeTopic may be retained under its name.
@@ -391,8 +376,8 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 // resolveTopics sets the targets for the topics of the current match.
 func (d *dynamic) resolveTopics(table *routing.Table, key string) {
 	m := &d.match
-	if len(m.Options) > 0 && d.client != nil {
-		to := d.s.compileFor(d.client, table, *m, key, d.to.name)
+	if len(m.Options) > 0 {
+		to := d.s.compileFor(d.from, table, *m, key, d.to.name)
 		d.to.targets = to.targets
 		d.to.partitioned = to.partitioned
 		d.to.rewrites = to.rewrites
@@ -411,7 +396,7 @@ func (d *dynamic) resolveTopics(table *routing.Table, key string) {
 		*at = dynamicRoute{topics, d.s.compile(table, routing.Match{Topics: topics}, "", "")}
 	}
 	d.to.targets, d.to.partitioned = at.resolved.targets, at.resolved.partitioned
-	if d.to.partitioned != nil && key != "" { // see targetsOf
+	if d.to.partitioned != nil && key != "" { // see appends
 		d.to.targets = d.s.targets(d.to.revision, d.to.partitioned, []byte(key))
 	}
 }

@@ -1,16 +1,16 @@
 // Package publish routes messages and appends them to data groups.
 //
-// A [Publisher] routes on the node of its client. It makes one append per data group, and one
-// to each inbox whose sessions may want the message. It reports the outcome after the last; if any
-// fails the publish fails, without a rollback. The package also runs the publishers of the broker
-// itself, each at the leader of its source: dead letters and delayed messages.
+// Every source takes the same path. Routing gives a resolvedRoute, its method appends turns that and
+// a record into one [Append] per data group and inbox, an appender makes them, and a joint reports
+// the outcome after the last. If any fails the publish fails, without a rollback.
+//
+// A [Publisher] serves clients, wills, topic routes and shovels, and stores a Kafka batch as it came.
+// A [Republisher] serves packages deadletter and delay.
 package publish
 
 import (
 	"context"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -24,7 +24,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
-	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -41,17 +40,15 @@ type Config struct {
 	Quotas     *quota.Service
 	Alarms     *alarm.Monitor
 	Discards   *kernel.Discards
-	Now        func() time.Time // nil selects time.Now
 	Logger     zerolog.Logger
 }
 
-// Service creates a node's publishers and runs its workers. It is safe for concurrent use.
+// Service creates a node's publishers. It is safe for concurrent use.
 type Service struct {
-	cfg      Config
-	ctx      context.Context
-	cancel   context.CancelFunc
-	unwatch  func()
-	delayers *leader.Supervisor[string] // by tenant
+	cfg     Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	unwatch func()
 
 	traffic      sync.Map // exchangeKey to *exchangeCounters
 	delayTargets sync.Map // kernel.TopicID of a delay topic to []target, by level
@@ -60,32 +57,22 @@ type Service struct {
 	copied copiedBatches
 	logs   exchangeLogs
 
-	deadLetters       atomic.Uint64 // accepted by a queue
-	deadLetterRetries atomic.Uint64
-	deadLettersDenied atomic.Uint64
-	denials           *users.DenialLog
+	denials *users.DenialLog
 }
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
 	s := &Service{cfg: cfg, denials: users.NewDenialLog(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.delayers = leader.NewSupervisor(cfg.Host, s.planDelayers)
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.SetForwarder(forwarder{s})
-	cfg.Host.OnDeadLetters(s.publishDeadLetters)
 	return s
 }
 
-// Close stops the workers. Call it before the data groups stop, so that the workers can finish
-// their rounds and a restart does not repeat them.
+// Close ends the waits of publishers that have no client.
 func (s *Service) Close() {
 	s.unwatch()
 	s.cancel()
-	s.delayers.Close()
 }
 
 // watch follows the catalog.
@@ -93,12 +80,6 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	tenantDropped := changes == nil
 	for _, op := range changes {
 		switch op := op.(type) {
-		case catalog.PutTopic:
-			if op.Topic.Kind == kernel.Delay {
-				s.delayers.Wake()
-			}
-		case catalog.DropShareGroup:
-			s.delayers.Wake()
 		case catalog.DropExchange:
 			s.traffic.Delete(exchangeKey{op.Tenant, op.Name})
 		case catalog.PutExchangeLog, catalog.DropExchangeLog:
@@ -112,7 +93,6 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 		s.inboxes.Clear()
 		s.logs.access.Clear()
 		s.pruneTraffic(after)
-		s.delayers.Wake()
 	}
 }
 
@@ -147,19 +127,4 @@ func (s *Service) AwaitLease(ctx context.Context) error {
 	}
 	s.cfg.Transient.AwaitFilters(ctx.Done())
 	return ctx.Err()
-}
-
-// closed is the stop channel of callers that must not wait.
-var closed = func() <-chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}()
-
-// offer delivers a message to non-durable subscribers without waiting for buffer space.
-func offer(t *metacache.Tenant, list []*routing.Subscription, name string, r *kernel.Record) {
-	if len(list) > 0 {
-		feeder := transient.NewFeeder(closed)
-		feeder.Feed(t.Name(), list, &kernel.TransientMessage{Name: name, Record: r}, nil)
-	}
 }

@@ -14,11 +14,11 @@ func (p *Publisher) Essential() *Publisher {
 	return p
 }
 
-// admitRecord applies a storage quota to a record. A record that is not stored always passes.
-func (p *Publisher) admitRecord(st *quota.Storage, targets []target, r *kernel.Record) error {
+// admitRecord applies a storage quota to p.appends of r. A record that is not stored always passes.
+func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
 	copies := 0
-	for i := range targets {
-		copies += len(targets[i].set.Partitions)
+	for i := range p.appends {
+		copies += len(p.appends[i].Partitions())
 	}
 	deletesRetained := p.opt.Retain && len(r.Value) == 0
 	if p.opt.Retain && !deletesRetained {

@@ -1,16 +1,16 @@
-package publish
+package deadletter
 
 import (
-	"math/rand/v2"
 	"strconv"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
-	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
 // letter is a dead letter being published.
@@ -183,11 +183,24 @@ func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
 	return kept
 }
 
-// message returns the input to routing: all of the dead letter's keys and its typed headers.
-func (l *letter) message(from routing.Sender) routing.Message {
-	msg := routing.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from, DeadLetter: true}
+// Fields returns the typed headers of a dead letter with these record headers, given its header table.
+func Fields(table []byte, headers []kernel.Header) kernel.Fields {
+	return &deadFields{of: fieldtable.FieldsOf(table), death: headers}
+}
+
+// message returns what is published. Its publisher is the one that the original was stored with, if any.
+func (l *letter) message(from topology.Sender) *publish.Message {
+	m := &publish.Message{Exchange: l.exchange, Keys: append([]string{l.key}, l.more...), Record: &l.record, Sender: from, Deaths: l.deaths}
 	if l.table != nil {
-		msg.Fields = &deadFields{of: fieldtable.FieldsOf(l.table), death: l.record.Headers}
+		m.Fields = Fields(l.table, l.record.Headers)
 	}
-	return msg
+	for _, h := range l.record.Headers { // copy has renamed those that a Kafka producer set
+		switch h.Key {
+		case kernel.HeaderPublisherUser:
+			m.Publisher.User = string(h.Value)
+		case kernel.HeaderPublisherClient:
+			m.Publisher.ClientID = string(h.Value)
+		}
+	}
+	return m
 }

@@ -1,0 +1,245 @@
+package delay
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/delivery/delay/envelope"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+const (
+	// maxLag is how late a message may leave a level and keep its schedule, in
+	// milliseconds. Keeping it preserves the order of equal delays. Beyond it, as after
+	// downtime, the rest of the delay is planned again so that the lag is not carried on.
+	maxLag = 5000
+	// A round moves at most roundBytes, reading readBytes at a time.
+	roundBytes = 1 << 20
+	readBytes  = 32 << 10
+	// retryPause is the pause after a failed append, and maxSleep the longest sleep
+	// while messages wait, which bounds the effect of a clock change.
+	retryPause = 100 * time.Millisecond
+	maxSleep   = time.Second
+	// A due dead letter without a permitted target waits again: for deniedDelay milliseconds at
+	// first, doubled up to deniedDoublings times, because each attempt stores it again.
+	deniedDelay     = 1000
+	deniedDoublings = 8
+)
+
+// delayer moves one tenant's delayed messages, at the leader of its delay topic.
+type delayer struct {
+	s      *Service
+	ctx    context.Context
+	t      *metacache.Tenant
+	leader *leader.Leader
+	topic  *routing.Topic
+	levels []level
+	wake   chan struct{} // signaled by an append to an empty level
+}
+
+// level is one partition of the delay topic.
+type level struct {
+	part *store.Partition
+
+	next    int64       // offset of the first message that has not been moved
+	leave   int64       // when that message leaves the level; 0 if it has not been read
+	head    exchangeRef // the exchange of that message, if it is waiting for leave
+	unread  []byte      // batches from next on, kept while the level is busy
+	unwatch func()      // not nil while the level is empty and watched
+	watched int64       // start offset when the watch was set
+}
+
+// exchangeRef identifies a delayed exchange. One that is declared again is another exchange.
+type exchangeRef struct {
+	name    string
+	created uint64
+}
+
+// deleted reports whether a delayed exchange has been deleted.
+func (d *delayer) deleted(ref exchangeRef) bool {
+	if d.s.cfg.View.Revision() < ref.created { // this node has not seen it yet
+		return false
+	}
+	x, _, ok := d.t.Table().Exchange(ref.name)
+	return !ok || x.Created != ref.created
+}
+
+// message is a message that is leaving a level.
+type message struct {
+	envelope.Envelope
+	record kernel.Record // the first header is the envelope
+}
+
+// Run moves messages until ctx ends.
+func (d *delayer) Run(ctx context.Context) {
+	d.ctx = ctx
+	for i := range d.levels {
+		part, err := d.leader.Partition(d.topic.ID, int32(i))
+		if err != nil {
+			return
+		}
+		d.levels[i].part = part
+	}
+	defer func() {
+		for i := range d.levels {
+			d.levels[i].stopWatching()
+		}
+	}()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-d.wake:
+		case <-d.ctx.Done():
+		}
+		if d.s.cfg.Publish.AwaitLease(d.ctx) != nil || !d.move(d.collect(kernel.Millis())) {
+			return
+		}
+		if wait, ok := d.trim(); ok {
+			timer.Reset(wait)
+		}
+	}
+}
+
+func (l *level) stopWatching() {
+	if l.unwatch != nil {
+		l.unwatch()
+		l.unwatch = nil
+	}
+}
+
+// collect reads messages that are ready to leave their levels, and returns them in the
+// order in which they are due.
+func (d *delayer) collect(now int64) (list []message) {
+	var ready []*level
+	for i := range d.levels {
+		l := &d.levels[i]
+		start, end := l.part.Bounds()
+		l.next = max(l.next, start)
+		if l.next < end && (l.leave <= now || l.head.created != 0 && d.deleted(l.head)) {
+			l.stopWatching()
+			ready = append(ready, l)
+		}
+	}
+	// Large messages can use up the round, so the longest wait goes first.
+	slices.SortStableFunc(ready, func(a, b *level) int { return cmp.Compare(a.leave, b.leave) })
+	budget := roundBytes
+	for i, l := range ready {
+		if budget > 0 {
+			var size int
+			list, size = d.read(l, now, max(budget/(len(ready)-i), 1), list)
+			budget -= size
+		}
+	}
+	slices.SortStableFunc(list, func(a, b message) int { return cmp.Compare(a.Due, b.Due) })
+	return list
+}
+
+// read appends a level's ready messages to list until it has read about limit bytes, and
+// returns their size.
+func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []message, size int) {
+	l.leave = min(l.leave, now)
+	l.head = exchangeRef{}
+	for size < limit {
+		run := l.unread
+		var err error
+		l.unread = nil
+		if run == nil {
+			run, err = l.part.Read(l.next, readBytes, nil)
+		}
+		if err == nil && len(run) == 0 {
+			l.leave = 0
+			break
+		}
+		for err == nil && len(run) > 0 {
+			var batch kernel.Batch
+			var it record.Iter
+			rest := run
+			if batch, run, err = kernel.SplitBatch(run); err == nil {
+				err = it.Reset(batch, nil)
+			}
+			if err != nil {
+				break
+			}
+			for it.SkipTo(l.next); it.Next(); {
+				v := it.View()
+				e, ok := envelope.Read(v)
+				exchange := exchangeRef{e.Exchange, e.Created}
+				orphan := ok && d.deleted(exchange)
+				if ok && !orphan && e.Leave > now {
+					l.head = exchange
+					l.leave = e.Leave
+					if e.Leave-now < maxSleep.Milliseconds() && cap(rest) <= 4*readBytes {
+						l.unread = rest
+					}
+					return list, size
+				}
+				l.next, size = v.Offset+1, size+v.Size
+				switch {
+				case orphan:
+					d.discard(kernel.DiscardDelayed, 1, e.Exchange, nil)
+				case ok:
+					list = append(list, message{e, v.Record()})
+				default:
+					d.discard(kernel.DiscardCorrupt, 1, "", nil)
+				}
+			}
+			err = it.Err()
+		}
+		if err != nil {
+			d.unreadable(l, now, err)
+			break
+		}
+	}
+	return list, size
+}
+
+// unreadable skips messages that are corrupt on every replica. After any other read
+// error the level is retried later.
+func (d *delayer) unreadable(l *level, now int64, err error) {
+	if bad, ok := l.part.CheckCorrupt(l.next); ok && bad.Permanent && bad.Alone {
+		d.discard(kernel.DiscardCorrupt, bad.Last+1-l.next, "", err)
+		l.next = bad.Last + 1
+		return
+	}
+	if code := kernel.CodeOf(err); code != kernel.CodeUnavailable && code != kernel.CodeDropped {
+		d.s.cfg.Logger.Warn().Err(err).Str("vhost", d.t.Name()).Msg("failed to read delayed messages; retrying")
+	}
+	l.leave = now + maxSleep.Milliseconds()
+}
+
+func (d *delayer) discard(reason kernel.DiscardReason, n int64, exchange string, err error) {
+	d.s.cfg.Discards.Add(reason, n, kernel.DiscardSource{Tenant: d.t.Name(), Exchange: exchange, Err: err})
+}
+
+// trim deletes the messages that were moved and watches the empty levels. It returns
+// the time until the next round; ok is false if only a new message can need one.
+func (d *delayer) trim() (wait time.Duration, ok bool) {
+	now, next := kernel.Millis(), int64(math.MaxInt64)
+	for i := range d.levels {
+		l := &d.levels[i]
+		start, end := l.part.Bounds()
+		if start < l.next {
+			l.part.Trim(l.next)
+			ok = true // check that the trim was applied
+		}
+		if l.next < end {
+			next, ok = min(next, l.leave), true
+		} else if l.unwatch == nil || start != l.watched { // a trim fires the watch too
+			l.stopWatching()
+			l.leave = 0
+			l.watched = start
+			l.unwatch = l.part.Watch(l.next, d.wake)
+		}
+	}
+	return time.Duration(min(max(next-now, 0), maxSleep.Milliseconds())) * time.Millisecond, ok
+}

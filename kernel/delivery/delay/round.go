@@ -1,0 +1,160 @@
+package delay
+
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+)
+
+// stopWait is how long a stopping delayer waits for the current round, so that a clean restart does
+// not repeat it.
+const stopWait = time.Second
+
+// round moves the messages that have left their levels at one time.
+type round struct {
+	*delayer
+	now       int64
+	publisher *publish.Republisher
+	appends   []publish.Append
+	exchanges []string // of each append
+
+	last   *message // the last message that was released
+	rights *auth.Rights
+}
+
+// move stores each message in its next level or, if it is due, in its queues. It returns
+// false if the delayer stopped first.
+func (d *delayer) move(list []message) bool {
+	r := &round{delayer: d, now: kernel.Millis(), publisher: d.s.cfg.Publish.NewRepublisher(d.ctx.Done(), publish.InOrder)}
+	for i := range list {
+		m := &list[i]
+		if r.now-m.Leave > maxLag {
+			m.Leave = r.now
+		}
+		if m.Leave < m.Due {
+			r.nextLevel(m)
+		} else {
+			r.release(m)
+		}
+	}
+	for len(r.appends) > 0 {
+		if !r.store() || len(r.appends) > 0 && !kernel.Sleep(d.ctx, retryPause) {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *round) add(m *message, a publish.Append) {
+	r.appends = append(r.appends, a)
+	r.exchanges = append(r.exchanges, m.Exchange)
+}
+
+// nextLevel adds the append of a message to the level that it enters at m.Leave.
+func (r *round) nextLevel(m *message) {
+	level := m.Enter(m.Leave)
+	m.record.Headers[0].Value = m.Encode()
+	r.add(m, r.s.cfg.Publish.ToLevel(r.topic, level, &m.record))
+}
+
+// postpone has a due message wait for another delay in milliseconds.
+func (r *round) postpone(m *message, delay int64) {
+	m.Leave = r.now
+	m.Due = r.now + delay
+	r.nextLevel(m)
+}
+
+// release routes a due message by the current bindings of its exchange.
+func (r *round) release(m *message) {
+	due := r.dueMessage(m)
+	route := r.publisher.Route(r.t, due)
+	switch {
+	case route.Err != nil:
+		r.postpone(m, deniedDelay)
+		return
+	case m.DeadLetter && !route.Routed && (m.Denied > 0 || r.publisher.Denied(r.t, due)):
+		if m.Denied == 0 && len(due.Deaths) > 0 {
+			r.s.cfg.DeadLetters.ReportDenied(r.t.Name(), m.User, m.Authors, due.Deaths[0].Queue, m.Exchange, m.Keys[0])
+		}
+		delay := int64(deniedDelay) << min(m.Denied, deniedDoublings)
+		m.Denied++
+		r.postpone(m, delay)
+		return
+	case !route.Routed && !route.Logged:
+		r.discard(kernel.DiscardDelayed, 1, m.Exchange, nil)
+	}
+	route.Offer()
+	route.OfferToLogs()
+	for _, a := range route.Appends(false) {
+		r.add(m, a)
+	}
+}
+
+// dueMessage returns what is published for a waiting message.
+func (r *round) dueMessage(m *message) *publish.Message {
+	due := &publish.Message{
+		Exchange: m.Exchange, Keys: m.Keys, Record: m.Release(&m.record, r.now), Due: true, Logged: m.Logged,
+		Sender:    topology.Sender{Rights: r.rightsOf(m), Tenant: r.t.Name(), DeadLetter: m.DeadLetter, Authors: m.Authors},
+		Publisher: publish.Identity{User: m.Publisher, ClientID: m.PublisherClient},
+	}
+	for _, h := range due.Record.Headers {
+		switch {
+		case h.Key == kernel.HeaderTable && m.DeadLetter:
+			due.Fields = deadletter.Fields(h.Value, due.Record.Headers)
+		case h.Key == kernel.HeaderTable:
+			due.Fields = fieldtable.FieldsOf(h.Value)
+		case h.Key == kernel.HeaderDedup && !m.DeadLetter: // a dead letter is never a duplicate
+			due.ID = kernel.NewDedupID(h.Value)
+		case h.Key == kernel.HeaderDeath && m.DeadLetter:
+			due.Deaths = kernel.ReadDeaths(h.Value)
+		}
+	}
+	return due
+}
+
+// rightsOf returns the current permissions of a message's sender.
+func (r *round) rightsOf(m *message) *auth.Rights {
+	last := r.last
+	r.last = m
+	switch dir := r.s.cfg.View.Directory(); {
+	case last != nil && m.User == last.User && m.Client == last.Client && m.Unrestricted == last.Unrestricted:
+	case m.Unrestricted:
+		r.rights = dir.AllRights()
+	default:
+		r.rights = dir.StoredRights(m.User, r.t.Name(), m.Client)
+	}
+	return r.rights
+}
+
+// store makes the appends, and keeps those that must be retried. It returns false if the delayer
+// stopped before all outcomes were known.
+func (r *round) store() bool {
+	outcomes := make(chan []kernel.Result, 1)
+	r.publisher.Store(r.appends, func(results []kernel.Result) { outcomes <- results })
+	var results []kernel.Result
+	select {
+	case results = <-outcomes:
+	case <-r.ctx.Done():
+		select {
+		case results = <-outcomes:
+		case <-time.After(stopWait):
+			return false
+		}
+	}
+	kept := 0
+	for i, res := range results {
+		if publish.Rejected(res.Err) {
+			r.discard(kernel.DiscardDelayed, 1, r.exchanges[i], res.Err)
+		} else if res.Err != nil {
+			r.appends[kept], r.exchanges[kept] = r.appends[i], r.exchanges[i]
+			kept++
+		}
+	}
+	r.appends, r.exchanges = r.appends[:kept], r.exchanges[:kept]
+	return true
+}

@@ -1,0 +1,142 @@
+package publish
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+)
+
+// Append is one write to one data group.
+type Append struct {
+	*target
+	// It has a record, a batch, or only puts.
+	record *kernel.Record
+	batch  []byte
+	puts   []kernel.KV
+
+	key         kernel.IdempotencyKey
+	transaction datagroup.Transaction
+}
+
+// Partitions returns where the append stores its message. The caller must not change the result.
+func (a *Append) Partitions() []datagroup.Partition { return a.set.Partitions }
+
+// ForLog reports whether the message reaches the partitions only through an exchange log.
+func (a *Append) ForLog() bool { return a.forLog }
+
+// appends adds to list the appends that store r, whose deduplication ID is id. It decides the
+// partitions for the records of every source.
+func (to *resolvedRoute) appends(list []Append, s *Service, r *kernel.Record, id kernel.DedupID) []Append {
+	targets := to.targets
+	switch {
+	case to.partitioned == nil:
+	case len(r.Key) == 0:
+		targets = to.keylessTargets(s, r, id)
+	case string(r.Key) != to.key:
+		targets = to.targetsFor(s, r.Key)
+	}
+	for i := range targets {
+		list = append(list, Append{target: &targets[i], record: r, key: kernel.IdempotencyKey{ID: id}})
+	}
+	if len(to.delayed) > 0 {
+		list = append(list, to.delayed...) // they are deduplicated when they are due
+	}
+	for i := range to.logs.inboxes {
+		list = append(list, Append{target: &to.logs.inboxes[i], record: r, key: kernel.IdempotencyKey{ID: id}})
+	}
+	return list
+}
+
+// batchAppends returns the appends that copy a Kafka batch to targets. id may be zero.
+func batchAppends(targets []target, batch []byte, id kernel.DedupID) []Append {
+	list := make([]Append, len(targets))
+	for i := range targets {
+		list[i] = Append{target: &targets[i], batch: batch, key: kernel.IdempotencyKey{ID: id}}
+	}
+	return list
+}
+
+// Pacing says how a run of appends waits for the in-flight budget of its data groups.
+type Pacing uint8
+
+// The ways to pace appends.
+const (
+	// prepaid does not wait, because the caller has.
+	prepaid Pacing = iota
+	// Eager waits only for in-memory groups, which commit faster than they can move a backlog to disk.
+	Eager
+	// InOrder waits for every group. Once one cannot take an append for now, the rest fail with its
+	// error, so that they do not overtake the retry.
+	InOrder
+)
+
+// appender makes the appends of one source. Nothing else in the package calls datagroup.Group.Append.
+// It is not safe for concurrent use.
+type appender struct {
+	stop   <-chan struct{} // ends waits
+	pacing Pacing
+	// request is reused, so that an append does not allocate. The source sets its More, FailFast and
+	// Sequence.
+	request   datagroup.Append
+	rewritten *kernel.Record // allocated on first use
+}
+
+// append makes one append, with the binding options of its target. An error means that nothing was
+// stored. Otherwise done gets the outcome.
+func (w *appender) append(a *Append, done kernel.Completion, token uint64) error {
+	r := a.record
+	if a.rewrite != nil {
+		if w.rewritten == nil {
+			w.rewritten = new(kernel.Record)
+		}
+		r = a.rewrite.apply(w.rewritten, r)
+		defer releaseRecord(r)
+	}
+	if a.forLog {
+		done = logInboxOutcome{done}
+	}
+	req := &w.request
+	req.Targets = a.set
+	req.Names = a.names
+	req.Record = r
+	req.Batch = a.batch
+	req.Puts = a.puts
+	req.Key = a.key
+	req.Transaction = a.transaction
+	err := a.group.Append(req, done, token)
+	req.Record = nil
+	req.Batch = nil
+	req.Puts = nil
+	return err
+}
+
+// appendAll makes each append a part of j, with its index as the token. A refusal is the outcome of
+// its part.
+func (w *appender) appendAll(list []Append, j *joint) {
+	var blocked error
+	for i := range list {
+		a, err := &list[i], blocked
+		if err == nil && (w.pacing == InOrder || w.pacing == Eager && a.location.Process != 0) {
+			err = a.group.Wait(w.stop)
+		}
+		j.Hold()
+		if err == nil {
+			err = w.append(a, j, uint64(i))
+		}
+		if err == nil {
+			continue
+		}
+		j.Completed(uint64(i), kernel.Result{Offset: -1, Err: err})
+		if w.pacing == InOrder && (kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodePressure) {
+			blocked = err
+		}
+	}
+}
+
+// store makes the appends and passes their outcomes, in the same order, to finished. That is called
+// once, like kernel.Completion.Completed.
+func (w *appender) store(list []Append, finished func([]kernel.Result)) {
+	results := make([]kernel.Result, len(list))
+	j := &joint{to: completionFunc(func(kernel.Result) { finished(results) }), pending: 1, results: results}
+	w.appendAll(list, j)
+	j.Release()
+}

@@ -1,0 +1,199 @@
+package publish
+
+import (
+	"math/rand/v2"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// Message is a stored message that the broker publishes again: a dead letter, or a delayed message
+// that is due.
+type Message struct {
+	Exchange string
+	Keys     []string // routing keys; at least one
+	Record   *kernel.Record
+	Fields   kernel.Fields // nil: the record's headers, as texts
+	ID       kernel.DedupID
+	// Sender has the permissions for its way to MQTT, and Publisher is what binding options use.
+	Sender    topology.Sender
+	Publisher Identity
+	// Deaths is the history of a dead letter, which is not routed into a cycle.
+	Deaths []kernel.Death
+	// Due is set if Exchange has delayed the message. It has then been in the log of that exchange,
+	// and in the topics that Logged names.
+	Due    bool
+	Logged []string
+}
+
+// Republisher routes and stores Messages as a Publisher does those of a client. It checks neither
+// alarms nor quotas, and leaves retries to its caller, which has the original. It is not safe for
+// concurrent use.
+type Republisher struct {
+	writer appender
+	router dynamic
+	route  Route
+}
+
+// NewRepublisher returns a Republisher whose waits end when stop is closed.
+func (s *Service) NewRepublisher(stop <-chan struct{}, pacing Pacing) *Republisher {
+	return &Republisher{writer: appender{stop: stop, pacing: pacing}, router: dynamic{s: s}}
+}
+
+// Route is where a Message goes.
+type Route struct {
+	// Routed reports whether it has a target other than exchange logs, and Live whether one is a
+	// non-durable subscriber or a direct reply-to address.
+	Routed, Live bool
+	// Logged reports whether an exchange log stores it, and Withheld whether the user of one may not read it.
+	Logged, Withheld bool
+	// Cycle reports whether a queue was left out because of Message.Deaths.
+	Cycle bool
+	// Err is set if a permission is not known, so that a target may be missing.
+	Err error
+
+	s      *Service
+	tenant *metacache.Tenant
+	msg    *Message
+	to     *resolvedRoute
+	logs   routing.Match // what to has only because of exchange logs
+}
+
+// Route routes a message by the current bindings. A missing exchange matches nothing. The node must
+// hold a lease. The result aliases m, and is valid until the next call.
+func (p *Republisher) Route(t *metacache.Tenant, m *Message) *Route {
+	d, table := &p.router, t.Table()
+	cycle := p.match(table, m, m.Sender)
+	match := &d.match
+	match.Replies = slices.DeleteFunc(match.Replies, func(name string) bool { return !d.s.cfg.Replies.MayExist(t.Name(), name) })
+	live := len(match.Live)+len(match.Replies) > 0
+	routed := live || len(match.Delayed) > 0 || d.s.hasTarget(match)
+	if !routed {
+		match.Inboxes = match.Inboxes[:0]
+	}
+	to := d.resolve(table, m.Exchange, m.Keys[0])
+	p.route = Route{
+		Routed: routed, Live: live, Logged: to.logs.logged > 0, Withheld: len(to.logs.withheld) > 0, Cycle: cycle, Err: to.err,
+		s: d.s, tenant: t, msg: m, to: to,
+	}
+	if p.route.Logged {
+		p.route.logs = routing.Match{Topics: d.logs.Topics, Live: d.logs.Live}
+	}
+	return &p.route
+}
+
+// match sets the router's message and match, and reports whether it left out a cycle. from may be nil.
+func (p *Republisher) match(table *routing.Table, m *Message, from routing.Sender) (cycle bool) {
+	d := &p.router
+	d.from = m.Publisher
+	d.msg.Reset()
+	d.msg.Key = m.Keys[0]
+	d.msg.More = m.Keys[1:]
+	d.msg.Record = m.Record
+	d.msg.Fields = m.Fields
+	d.msg.Draw = rand.Uint64()
+	d.msg.Sender = from
+	d.msg.DeadLetter = m.Sender.DeadLetter && !m.Due
+	table.Route(&d.match, m.Exchange, &d.msg)
+	if m.Due {
+		d.match.Logs = slices.DeleteFunc(d.match.Logs, func(l routing.ReachedLog) bool {
+			return l.Exchange == m.Exchange || slices.Contains(m.Logged, l.Topic)
+		})
+	}
+	return removeCycles(&d.match, m.Deaths)
+}
+
+// removeCycles removes the topics, logs and names with which a dead letter would form a cycle, and
+// reports whether there were such topics.
+func removeCycles(m *routing.Match, deaths []kernel.Death) bool {
+	before := len(m.Topics)
+	m.Topics = slices.DeleteFunc(m.Topics, func(topic *routing.Topic) bool {
+		return topic.Kind != kernel.Filter && kernel.DeathCycle(deaths, topic.Name)
+	})
+	m.Options = slices.DeleteFunc(m.Options, func(o routing.TopicOptions) bool { return !slices.Contains(m.Topics, o.Topic) })
+	m.Logs = slices.DeleteFunc(m.Logs, func(l routing.ReachedLog) bool { return kernel.DeathCycle(deaths, l.Topic) })
+	m.Names = slices.DeleteFunc(m.Names, func(n kernel.InboxName) bool { return n.Plain && kernel.DeathCycle(deaths, n.Name) })
+	if len(m.Names) == 0 {
+		m.Inboxes = m.Inboxes[:0]
+	}
+	return len(m.Topics) < before
+}
+
+// Denied reports whether a message without a route would have one if its sender had all permissions.
+func (p *Republisher) Denied(t *metacache.Tenant, m *Message) bool {
+	probe := Republisher{router: dynamic{s: p.router.s}} // the last Route stays valid
+	probe.match(t.Table(), m, nil)
+	return p.router.s.hasTarget(&probe.router.match)
+}
+
+// Store makes the appends and passes their outcomes, in the same order, to finished. That is called
+// once, possibly within the call or on a kernel goroutine, and must not block.
+func (p *Republisher) Store(list []Append, finished func([]kernel.Result)) {
+	p.writer.store(list, finished)
+}
+
+// Appends returns the appends that store the message. They alias its record and stay valid. The topic
+// of an exchange log has an append of its own, and with separate every topic has, so that a rejection
+// identifies it.
+func (r *Route) Appends(separate bool) (list []Append) {
+	for _, a := range r.to.appends(nil, r.s, r.msg.Record, r.msg.ID) {
+		a.target = new(*a.target) // the router reuses it
+		if !r.Logged && (!separate || len(a.set.Partitions) == 1) || a.names != nil {
+			list = append(list, a)
+			continue
+		}
+		shared := &datagroup.Targets{Revision: a.set.Revision}
+		for _, part := range a.set.Partitions {
+			forLog := slices.ContainsFunc(r.logs.Topics, func(t *routing.Topic) bool { return t.ID == part.Topic })
+			if !forLog && !separate {
+				shared.Partitions = append(shared.Partitions, part)
+				continue
+			}
+			own := a
+			own.target = new(*a.target)
+			own.set = &datagroup.Targets{Partitions: []datagroup.Partition{part}, Revision: a.set.Revision}
+			own.forLog = forLog
+			list = append(list, own)
+		}
+		if len(shared.Partitions) > 0 {
+			a.set = shared
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// Offer hands the message to its non-durable subscribers and direct reply-to addresses, without
+// waiting for buffer space.
+func (r *Route) Offer() {
+	r.feed(r.to.live[:len(r.to.live)-len(r.logs.Live)])
+	for _, name := range r.to.replies {
+		r.s.cfg.Replies.Send(r.tenant.Name(), name, r.msg.Record, nil, closed)
+	}
+}
+
+// OfferToLogs is Offer for the subscribers to the topics of exchange logs. It also counts the logs
+// that the message is withheld from.
+func (r *Route) OfferToLogs() {
+	r.s.reportWithheld(r.to.logs.withheld)
+	r.feed(r.logs.Live)
+}
+
+func (r *Route) feed(list []*routing.Subscription) {
+	if len(list) > 0 {
+		feeder := transient.NewFeeder(closed)
+		feeder.Feed(r.tenant.Name(), list, &kernel.TransientMessage{Name: r.to.name, Record: r.msg.Record}, nil)
+	}
+}
+
+// closed is the stop channel of callers that must not wait.
+var closed = func() <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}()
