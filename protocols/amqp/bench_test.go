@@ -52,7 +52,7 @@ func (l *loop) Read(p []byte) (int, error) {
 func benchConn(src *loop) *conn {
 	c := newConn(newServer(Config{}, newFakeNode()), nil)
 	c.user = "guest"
-	c.client = &fakeClient{n: newFakeNode()}
+	c.client = newFakeNode().client()
 	c.watchAlarms()
 	c.counters = c.srv.backend.Counters(protocol)
 	c.frames = wire.NewFrameReader(src, DefaultFrameMax)

@@ -17,8 +17,8 @@ import (
 //
 // The reader goroutine owns all fields except the atomics and notified.
 type blockedState struct {
-	client         client // set before the first publish and not changed
-	published      bool   // the client has published; the reader's copy of publisher
+	client         *client // set before the first publish and not changed
+	published      bool    // the client has published; the reader's copy of publisher
 	list           []heldPublish
 	bytes          int  // size of list, charged to the server's input budget
 	closeRequested bool // connection.close was received and is answered once list is empty
@@ -54,9 +54,9 @@ var errBlocked = &kernel.Error{Code: kernel.CodePressure, Detail: "publishing is
 // watchAlarms subscribes the connection to alarm changes.
 func (c *conn) watchAlarms() {
 	c.blocked.client = c.client // release clears c.client
-	c.client.WatchAlarms(func() {
+	c.client.alarms.WatchAlarms(func() {
 		c.notifyBlocked()
-		if c.blocked.holding.Load() && !c.blocked.client.Alarms().Any() {
+		if c.blocked.holding.Load() && !c.blocked.client.alarms.Alarms().Any() {
 			c.interruptReader()
 		}
 	})
@@ -81,7 +81,7 @@ func (c *conn) notifyBlocked() {
 	o := c.out
 	o.mu.Lock()
 	before := len(o.buf)
-	alarms := b.client.Alarms() // read under the mutex, so that notifications stay in order
+	alarms := b.client.alarms.Alarms() // read under the mutex, so that notifications stay in order
 	on := alarms.Any()
 	b.alarm.Store(on)
 	if on != b.notified && c.supportsBlocked && b.publisher.Load() && !o.closing && !o.ended {
@@ -121,16 +121,16 @@ func (c *conn) unpark() {
 func (c *conn) hold(h heldPublish) error {
 	b := &c.blocked
 	size := len(h.body) + len(h.header) + heldOverhead
-	if !b.client.Alarms().Any() {
+	if !b.client.alarms.Alarms().Any() {
 		return c.holdForTurn(h, size)
 	}
 	fits := len(b.list) == 0 || b.bytes+size <= c.srv.cfg.BlockedBuffer
 	fits = fits && c.srv.in.Take(size, 0, nil)
 	if !fits {
 		// Without a leader, acks would free nothing, so the client may wait.
-		if !b.client.Alarms().Leader.On && c.holdsDeliveries() {
+		if !b.client.alarms.Alarms().Leader.On && c.holdsDeliveries() {
 			return exceptionf(wire.ResourceError, "the node is low on %s and the buffer for blocked publishes is full (limit %d bytes, amqp.blocked_buffer)",
-				b.client.Alarms().Resources(), c.srv.cfg.BlockedBuffer)
+				b.client.alarms.Alarms().Resources(), c.srv.cfg.BlockedBuffer)
 		}
 		c.srv.in.Add(size) // already in memory; nothing more is read
 	}
@@ -138,7 +138,7 @@ func (c *conn) hold(h heldPublish) error {
 	b.list = append(b.list, h)
 	b.holding.Store(true)
 	switch {
-	case !b.client.Alarms().Any(): // the alarm cleared before holding was set
+	case !b.client.alarms.Alarms().Any(): // the alarm cleared before holding was set
 		return c.publishHeld()
 	case !fits:
 		return c.park()
@@ -155,7 +155,7 @@ const heldOverhead = 512
 func (c *conn) park() error {
 	c.flush()
 	for !c.closing.Load() && !c.writeFailed.Load() {
-		if !c.blocked.client.Alarms().Any() {
+		if !c.blocked.client.alarms.Alarms().Any() {
 			return c.publishHeld()
 		}
 		<-c.blocked.wake
@@ -184,7 +184,7 @@ func (c *conn) publishHeld() error {
 	b := &c.blocked
 	c.rec.Now = time.Now().UnixMilli()
 	for len(b.list) > 0 && !c.closing.Load() {
-		if c.blocked.client.Alarms().Any() {
+		if c.blocked.client.alarms.Alarms().Any() {
 			break
 		}
 		h := &b.list[0]

@@ -60,7 +60,7 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	}
 	ch := &channel{c: c, id: fr.Channel, consumers: make(map[string]*consumer)}
 	ch.content.ch = ch
-	ch.pub = c.client.Publisher(unconfirmed{ch})
+	ch.pub = c.client.publishers.Publisher(unconfirmed{ch})
 	c.addChannel(ch)
 	if err := c.client.AdmitChannel(c.ctx); err != nil {
 		return refuse("%v", err)

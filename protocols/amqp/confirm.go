@@ -203,7 +203,7 @@ func (ch *channel) onConfirmSelect(m *wire.ConfirmSelect) error {
 		ch.confirms = newConfirms(ch)
 		ch.confirming.Store(true)
 		ch.pub.Close() // no publish is in flight: see awaitPublishes
-		ch.pub = ch.c.client.Publisher(ch.confirms)
+		ch.pub = ch.c.client.publishers.Publisher(ch.confirms)
 	}
 	ch.respond(m.NoWait, &wire.ConfirmSelectOk{})
 	return nil

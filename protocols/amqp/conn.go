@@ -34,7 +34,7 @@ type conn struct {
 	login       context.Context
 	cancelLogin context.CancelFunc
 
-	client   client // nil until connection.open
+	client   *client // nil until connection.open
 	counters *kernel.TrafficCounters
 	vhost    string
 	user     string

@@ -415,13 +415,13 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 
 // join adds k to the share group of a queue.
 func (ch *channel) join(k *consumer, queue string, opt kernel.ConsumerOptions) error {
-	addr, err := ch.c.client.Address(queue)
+	addr, err := ch.c.client.consumers.Address(queue)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
 	opt.Create = createsGroup(queue)
 	k.topic = addr.Topic
-	k.m, err = ch.c.client.Join(ch.c.ctx, addr, opt, k)
+	k.m, err = ch.c.client.consumers.Join(ch.c.ctx, addr, opt, k)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}

@@ -66,7 +66,7 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 		return exceptionf(wire.PreconditionFailed, "reply consumer already set")
 	}
 	k := &replyConsumer{consumer: consumer{ch: ch, tag: tag, noAck: true}}
-	k.address = ch.c.client.ListenForReplies(k) // no reply comes before a request has the name
+	k.address = ch.c.client.replies.ListenForReplies(k) // no reply comes before a request has the name
 	ch.c.out.mu.Lock()
 	k.topic = k.address.Name()
 	ch.c.out.mu.Unlock()
@@ -104,7 +104,7 @@ func (ch *channel) replyTo(p *wire.Properties) []byte {
 func (ch *channel) declareReplyQueue(m *wire.QueueDeclare, name string) error {
 	switch {
 	case name == replyToQueue: // always exists
-	case !kernel.IsReply(name) || !ch.c.client.HasReplyAddress(name):
+	case !kernel.IsReply(name) || !ch.c.client.replies.HasReplyAddress(name):
 		return ch.checkNotReplyQueue(name)
 	}
 	ch.declared(m.NoWait, name, topology.QueueInfo{Consumers: 1})

@@ -40,7 +40,7 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 		return err
 	}
 	if m.Passive {
-		if _, err := ch.c.client.Exchange(name); err != nil {
+		if _, err := ch.c.client.exchanges.Exchange(name); err != nil {
 			return ch.c.kernelException(err)
 		}
 		ch.respond(m.NoWait, &wire.ExchangeDeclareOk{})
@@ -53,7 +53,7 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 	if !ok {
 		return exceptionf(wire.PreconditionFailed, "unknown exchange type '%s'", m.Type)
 	}
-	err := ch.c.client.DeclareExchange(ch.c.ctx, kernel.Exchange{
+	err := ch.c.client.exchanges.DeclareExchange(ch.c.ctx, kernel.Exchange{
 		Name: name, Type: kind, Durable: m.Durable, AutoDelete: m.AutoDelete, Internal: m.Internal,
 		Arguments: fieldtable.Arguments(m.Arguments),
 	})
@@ -72,7 +72,7 @@ func (ch *channel) onExchangeDelete(m *wire.ExchangeDelete) error {
 	if strings.HasPrefix(name, "amq.") {
 		return exceptionf(wire.AccessRefused, "deletion of system exchange '%s' in vhost '%s' not allowed", name, ch.c.vhost)
 	}
-	if err := ch.c.client.DeleteExchange(ch.c.ctx, name, m.IfUnused); err != nil {
+	if err := ch.c.client.exchanges.DeleteExchange(ch.c.ctx, name, m.IfUnused); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.respond(m.NoWait, &wire.ExchangeDeleteOk{})
@@ -93,7 +93,7 @@ func (ch *channel) onExchangeBind(m *wire.ExchangeBind) error {
 	if err != nil {
 		return err
 	}
-	if err := ch.c.client.Bind(ch.c.ctx, b); err != nil {
+	if err := ch.c.client.exchanges.Bind(ch.c.ctx, b); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.respond(m.NoWait, &wire.ExchangeBindOk{})
@@ -105,7 +105,7 @@ func (ch *channel) onExchangeUnbind(m *wire.ExchangeUnbind) error {
 	if err != nil {
 		return err
 	}
-	if err := ch.c.client.Unbind(ch.c.ctx, b); err != nil {
+	if err := ch.c.client.exchanges.Unbind(ch.c.ctx, b); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.respond(m.NoWait, &wire.ExchangeUnbindOk{})

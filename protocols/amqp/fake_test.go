@@ -97,17 +97,22 @@ func (n *fakeNode) ClientEvents() *clientevent.Log { return nil }
 
 func (n *fakeNode) HasTenant(tenant string) bool { return tenant == "/" }
 
-func (n *fakeNode) Connect(_ kernel.Identity, _ kernel.ConnectionInfo, end func(error)) (client, error) {
+func (n *fakeNode) Connect(_ kernel.Identity, _ kernel.ConnectionInfo, end func(error)) (*client, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.end = end
-	return &fakeClient{n: n}, nil
+	return n.client(), nil
+}
+
+func (n *fakeNode) client() *client {
+	c := &fakeClient{n: n}
+	return &client{connection: c, alarms: c, exchanges: c, queues: c, consumers: c, replies: c, publishers: c}
 }
 
 type fakeClient struct {
-	client    // nil: unimplemented methods panic
-	n         *fakeNode
-	consumers []*fakeConsumer
+	publisherSource // nil: CheckDestinations panics
+	n               *fakeNode
+	consumers       []*fakeConsumer
 }
 
 func (l *fakeClient) Identity() kernel.Identity { return kernel.Identity{} }

@@ -219,7 +219,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 		return fail(err)
 	}
 	c.client, c.counters = l, c.srv.backend.Counters(protocol)
-	c.throttle = l.Throttle()
+	c.throttle = l.publishers.Throttle()
 	c.record(clientevent.Connected, "")
 	c.watchAlarms()
 	listener.Authenticated(c.nc)

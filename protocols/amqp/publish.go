@@ -315,7 +315,7 @@ func (ch *channel) firstPublishError(m *wire.BasicPublish, err error) error {
 	if m.Exchange == kernel.ExchangeDefault {
 		return err
 	}
-	if _, missing := ch.c.client.Exchange(m.Exchange); missing != nil {
+	if _, missing := ch.c.client.exchanges.Exchange(m.Exchange); missing != nil {
 		return ch.c.kernelException(missing)
 	}
 	return err

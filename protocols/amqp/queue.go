@@ -27,7 +27,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return ch.declareReplyQueue(m, name)
 	}
 	if m.Passive {
-		info, err := ch.c.client.Queue(name)
+		info, err := ch.c.client.queues.Queue(name)
 		if err != nil {
 			return ch.c.kernelException(err)
 		}
@@ -35,7 +35,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return nil
 	}
 	spec := topology.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Arguments: m.Arguments}
-	info, err := ch.c.client.DeclareQueue(ch.c.ctx, spec)
+	info, err := ch.c.client.queues.DeclareQueue(ch.c.ctx, spec)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
@@ -75,12 +75,12 @@ func (ch *channel) onQueueBind(m *wire.QueueBind) error {
 		return err
 	}
 	if kernel.IsReply(b.Queue) {
-		if _, err := ch.c.client.Exchange(b.Exchange); err != nil {
+		if _, err := ch.c.client.exchanges.Exchange(b.Exchange); err != nil {
 			return ch.c.kernelException(err)
 		}
 		return ch.checkNotReplyQueue(b.Queue)
 	}
-	if err := ch.c.client.Bind(ch.c.ctx, b); err != nil {
+	if err := ch.c.client.exchanges.Bind(ch.c.ctx, b); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.respond(m.NoWait, &wire.QueueBindOk{})
@@ -96,7 +96,7 @@ func (ch *channel) onQueueUnbind(m *wire.QueueUnbind) error {
 		ch.send(&wire.QueueUnbindOk{})
 		return nil
 	}
-	if err := ch.c.client.Unbind(ch.c.ctx, b); err != nil {
+	if err := ch.c.client.exchanges.Unbind(ch.c.ctx, b); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.send(&wire.QueueUnbindOk{})
@@ -111,7 +111,7 @@ func (ch *channel) onQueuePurge(m *wire.QueuePurge) error {
 	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
-	n, err := ch.c.client.PurgeQueue(ch.c.ctx, name)
+	n, err := ch.c.client.queues.PurgeQueue(ch.c.ctx, name)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
@@ -131,7 +131,7 @@ func (ch *channel) onQueueDelete(m *wire.QueueDelete) error {
 	// A client that closes the channel when its consumer is cancelled must get delete-ok first.
 	ch.deferCancels()
 	defer ch.sendDeferredCancels()
-	n, err := ch.c.client.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
+	n, err := ch.c.client.queues.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}

@@ -159,33 +159,66 @@ type backend interface {
 	HasTenant(tenant string) bool
 	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	ClientEvents() *clientevent.Log
-	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
+	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*client, error)
 }
 
-// client is the part of broker.Conn that a connection uses.
-type client interface {
+// client holds the parts of a broker.Conn, one for each family of methods.
+type client struct {
+	connection
+	alarms     alarmSource
+	exchanges  exchangeAdmin
+	queues     queueAdmin
+	consumers  consumerSource
+	replies    replyRouter
+	publishers publisherSource
+}
+
+// connection is the login of a client.
+type connection interface {
 	Close()
 	Identity() kernel.Identity
 	Renew(ctx context.Context, c auth.Credentials) error
 	HasTag(tag string) bool
+	AdmitChannel(ctx context.Context) error
+}
+
+// alarmSource reports the alarms that block publishers.
+type alarmSource interface {
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
-	AdmitChannel(ctx context.Context) error
+}
 
+// exchangeAdmin declares and deletes exchanges and bindings.
+type exchangeAdmin interface {
 	DeclareExchange(ctx context.Context, x kernel.Exchange) error
 	Exchange(name string) (kernel.Exchange, error)
 	DeleteExchange(ctx context.Context, name string, ifUnused bool) error
+	Bind(ctx context.Context, b kernel.Binding) error
+	Unbind(ctx context.Context, b kernel.Binding) error
+}
+
+// queueAdmin declares, purges and deletes queues.
+type queueAdmin interface {
 	DeclareQueue(ctx context.Context, q topology.QueueSpec) (topology.QueueInfo, error)
 	Queue(name string) (topology.QueueInfo, error)
 	DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty bool) (int64, error)
 	PurgeQueue(ctx context.Context, name string) (int64, error)
-	Bind(ctx context.Context, b kernel.Binding) error
-	Unbind(ctx context.Context, b kernel.Binding) error
+}
 
+// consumerSource starts consumers.
+type consumerSource interface {
 	Address(name string) (kernel.ShareGroupAddress, error)
 	Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error)
+}
+
+// replyRouter serves direct reply-to.
+type replyRouter interface {
 	ListenForReplies(to directreply.Receiver) replyAddress
 	HasReplyAddress(name string) bool
+}
+
+// publisherSource opens publishers and checks what they may send.
+type publisherSource interface {
 	Publisher(done kernel.Completion) publisher
 	Throttle() quota.Throttle
 	CheckDestinations(list []kernel.Destination) error
@@ -222,15 +255,16 @@ type publisher interface {
 // brokerBackend adapts a broker to backend.
 type brokerBackend struct{ *broker.Broker }
 
-func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error) {
+func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*client, error) {
 	c, err := b.Broker.Connect(id, info, end)
 	if err != nil {
 		return nil, err
 	}
-	return brokerClient{c}, nil
+	all := brokerClient{c}
+	return &client{connection: all, alarms: all, exchanges: all, queues: all, consumers: all, replies: all, publishers: all}, nil
 }
 
-// brokerClient adapts a broker connection to client.
+// brokerClient adapts a broker connection to the parts of a client.
 type brokerClient struct{ *broker.Conn }
 
 func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error) {

@@ -59,7 +59,7 @@ func (c *conn) awaitTurn(ch *channel, size int) bool {
 func (ch *channel) refuseEarly(m *wire.BasicPublish) error {
 	c := ch.c
 	to := kernel.Destination{Exchange: strings.Clone(m.Exchange), Key: strings.Clone(m.RoutingKey)}
-	err := c.client.CheckDestinations([]kernel.Destination{to})
+	err := c.client.publishers.CheckDestinations([]kernel.Destination{to})
 	if kernel.CodeOf(err) != kernel.CodeAccessRefused {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (c *conn) admitHeld(h *heldPublish) bool {
 // alarm is on or the connection ends. An error closes the connection.
 func (c *conn) awaitHeld(keep int) error {
 	b := &c.blocked
-	for b.bytes > keep && !b.client.Alarms().Any() {
+	for b.bytes > keep && !b.client.alarms.Alarms().Any() {
 		if err := c.publishHeld(); err != nil {
 			return err
 		}

@@ -42,7 +42,7 @@ type transaction struct {
 	done chan struct{} // closed when the last commit has finished; nil before the first
 
 	// Owned by the running commit.
-	client  client
+	client  *client
 	pub     publisher
 	rec     builder
 	results txResults
@@ -93,7 +93,7 @@ func (ch *channel) onTxSelect() error {
 		tx := &transaction{ch: ch, client: ch.c.client}
 		tx.ctx, tx.cancel = context.WithCancel(ch.c.ctx)
 		tx.results.wake = make(chan struct{}, 1)
-		tx.pub = tx.client.Publisher(&tx.results)
+		tx.pub = tx.client.publishers.Publisher(&tx.results)
 		ch.tx = tx
 	}
 	ch.send(&wire.TxSelectOk{})
@@ -277,7 +277,7 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 		return nil
 	}
 	for list := range slices.Chunk(slices.Collect(maps.Keys(set)), 1024) {
-		if err := tx.client.CheckDestinations(list); err != nil {
+		if err := tx.client.publishers.CheckDestinations(list); err != nil {
 			return err
 		}
 	}

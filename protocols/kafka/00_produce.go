@@ -307,7 +307,7 @@ type producedBatch struct {
 // append publishes a batch and records its result. txn is zero outside a transaction.
 func (p *producer) append(call *produceCall, b producedBatch, txn datagroup.Transaction) {
 	t, q, part := b.topic, b.request, b.response
-	if start, _, ok := p.conn.srv.node.PartitionUsage(t, q.Partition); ok {
+	if start, _, ok := p.conn.srv.node.disk.PartitionUsage(t, q.Partition); ok {
 		part.LogStartOffset = start
 	}
 	token := p.allocSlot(produceSlot{call: call, part: part, topic: t.Name, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})

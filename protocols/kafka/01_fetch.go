@@ -145,7 +145,7 @@ func (f *fetch) readAll(ctx context.Context) error {
 	calling, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(f.conn.drain, cancel)()
-	f.conn.client.ReadLogs(calling, &f.read)
+	f.conn.client.reads.ReadLogs(calling, &f.read)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -142,7 +142,7 @@ func (q *offsetQueries) run(c *conn) {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
 	defer cancel()
-	for i, a := range c.client.LogOffsets(ctx, q.list) {
+	for i, a := range c.client.reads.LogOffsets(ctx, q.list) {
 		if kernel.Unserved(a.Err) { // a lookup has no effect, so its outcome does not matter
 			a.Err = rpc.ErrNotLeader
 		}

@@ -127,7 +127,7 @@ func (c *conn) allTopics() (list []foundTopic) {
 		c.end(fmt.Errorf("list topics: %w", err))
 		return nil
 	}
-	for _, t := range c.client.Topics() {
+	for _, t := range c.client.topics.Topics() {
 		if name, ok := visible(t); ok {
 			list = append(list, foundAs(t, name))
 		}

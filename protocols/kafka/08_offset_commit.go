@@ -61,7 +61,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if len(commits) == 0 {
 		return
 	}
-	code := commitCode(c.client.CommitOffsets(epoch, req.Group, commits))
+	code := commitCode(c.client.offsets.CommitOffsets(epoch, req.Group, commits))
 	for _, p := range stored {
 		*p = code
 	}

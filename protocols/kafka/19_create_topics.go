@@ -99,13 +99,13 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention, Location: c.client.Home()}
 	t.Configure(config)
 	spec.Retention, spec.Config = t.Retention, t.Config
-	if _, exists := c.client.Topic(name); exists {
+	if _, exists := c.client.topics.Topic(name); exists {
 		return nil, kerr.TopicAlreadyExists.Code, fmt.Sprintf("topic '%s' already exists", q.Topic)
 	}
 	if validate {
 		return t, 0, ""
 	}
-	t, err = c.client.CreateTopic(c.ctx, spec)
+	t, err = c.client.admin.CreateTopic(c.ctx, spec)
 	switch {
 	case err == nil:
 		return t, 0, ""

@@ -35,7 +35,7 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 		}
 		t, code := c.topicFor(kernel.Configure, byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic))
 		if code == 0 {
-			err := c.client.DeleteTopic(c.ctx, t.Name)
+			err := c.client.admin.DeleteTopic(c.ctx, t.Name)
 			code, out.ErrorMessage = topicCode(err), message(err)
 			out.TopicID = t.ID
 			if name, ok := visible(t); ok {

@@ -30,7 +30,7 @@ func (c *conn) handleDeleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.De
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
 			if rp.ErrorCode == 0 {
-				start, err := c.client.DeleteRecords(c.ctx, t.ID, qp.Partition, qp.Offset)
+				start, err := c.client.admin.DeleteRecords(c.ctx, t.ID, qp.Partition, qp.Offset)
 				rp.ErrorCode = topicCode(err)
 				if err == nil {
 					rp.LowWatermark = start

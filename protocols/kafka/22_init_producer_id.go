@@ -36,7 +36,7 @@ func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.
 	if resp.ErrorCode != 0 {
 		return
 	}
-	id, err := c.client.NewProducerID(c.ctx)
+	id, err := c.client.writes.NewProducerID(c.ctx)
 	if err != nil {
 		resp.ErrorCode = groupCode(err)
 		return
@@ -54,7 +54,7 @@ func (c *conn) initTransactions(req *kmsg.InitProducerIDRequest, resp *kmsg.Init
 		return
 	}
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
-		p, err = c.client.InitTransactions(ctx, *req.TransactionalID, p, time.Duration(req.TransactionTimeoutMillis)*time.Millisecond)
+		p, err = c.client.transactions.InitTransactions(ctx, *req.TransactionalID, p, time.Duration(req.TransactionTimeoutMillis)*time.Millisecond)
 		return err
 	})
 	if err == nil {

@@ -21,7 +21,7 @@ func (c *conn) handleEndTxn(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) 
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
 	resp.ErrorCode = transactionCode(c.callCoordinator(func(ctx context.Context) error {
 		p := transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-		next, err := c.client.EndTransaction(ctx, req.TransactionalID, p, req.Commit, req.Version >= 5)
+		next, err := c.client.transactions.EndTransaction(ctx, req.TransactionalID, p, req.Commit, req.Version >= 5)
 		if err == nil {
 			resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
 		}

@@ -70,7 +70,7 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 		return kerr.ErrorForCode(refused)
 	}}
 	code := transactionCode(c.callCoordinator(func(ctx context.Context) error {
-		return c.client.CommitInTransaction(ctx, req.TransactionalID, transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, commit)
+		return c.client.transactions.CommitInTransaction(ctx, req.TransactionalID, transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, commit)
 	}), false)
 	switch {
 	case refused != 0:

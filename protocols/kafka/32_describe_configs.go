@@ -59,7 +59,7 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return c.groupSettings(q.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:
-		if c.client.AllowTag(monitorTags...) != nil {
+		if c.client.access.AllowTag(monitorTags...) != nil {
 			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires the administrator or monitoring tag"
 		}
 		if q.ResourceName == "" { // the cluster's dynamic defaults: none are set

@@ -81,7 +81,7 @@ func (c *conn) alterConfigs(r configResource, a *alteration, named map[configRes
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return c.alterGroup(r.name, a.ConfigUpdate)
 	case kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger:
-		if c.client.AllowTag(kernel.TagAdministrator) != nil {
+		if c.client.access.AllowTag(kernel.TagAdministrator) != nil {
 			return kerr.ClusterAuthorizationFailed.Code, "altering broker configs requires the administrator tag"
 		}
 		if len(a.Changes) == 0 {
@@ -103,7 +103,7 @@ func (c *conn) alterTopic(kafkaName string, update kernel.ConfigUpdate) (code in
 			return kerr.InvalidConfig.Code, factorIsNoConfig
 		}
 	}
-	switch err := c.client.AlterConfig(c.ctx, topology.KindTopic, name, update); {
+	switch err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, name, update); {
 	case err == nil:
 		return 0, ""
 	case kernel.CodeOf(err) == kernel.CodeInvalid:

@@ -21,7 +21,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 		resp.ErrorCode = kerr.LeaderNotAvailable.Code
 		return
 	}
-	if c.client.AllowTag(monitorTags...) != nil {
+	if c.client.access.AllowTag(monitorTags...) != nil {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		return
 	}
@@ -32,7 +32,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 		}
 	}
 	dir := kmsg.NewDescribeLogDirsResponseDir()
-	dir.Dir, dir.TotalBytes, dir.UsableBytes = c.srv.node.DiskUsage()
+	dir.Dir, dir.TotalBytes, dir.UsableBytes = c.srv.node.disk.DiskUsage()
 	for _, found := range c.allTopics() {
 		rt := kmsg.NewDescribeLogDirsResponseDirTopic()
 		rt.Topic = *found.name
@@ -40,7 +40,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 			if req.Topics != nil && !wanted[topicPartition{rt.Topic, index}] {
 				continue
 			}
-			if _, size, ok := c.srv.node.PartitionUsage(found.topic, index); ok {
+			if _, size, ok := c.srv.node.disk.PartitionUsage(found.topic, index); ok {
 				rp := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
 				rp.Partition, rp.Size = index, size
 				rt.Partitions = append(rt.Partitions, rp)

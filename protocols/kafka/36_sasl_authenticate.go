@@ -78,7 +78,7 @@ const authFailureDelay = 100 * time.Millisecond
 func (c *conn) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 	defer cancel()
-	return c.srv.node.WaitReady(ctx)
+	return c.srv.node.logins.WaitReady(ctx)
 }
 
 // isTransient reports whether a login failed for a reason other than its credentials.
@@ -143,7 +143,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 		err = c.login(id, mechanism)
 	}
 	if err != nil {
-		c.srv.node.Counters(protocol).Refused.Add(1)
+		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		if c.client != nil {
 			c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
 		}
@@ -159,13 +159,13 @@ func (c *conn) plain(ctx context.Context, msg []byte) (kernel.Identity, error) {
 		return kernel.Identity{}, kernel.Errorf(kernel.CodeInvalid, "", "", "the PLAIN message is malformed")
 	}
 	c.identifyAs(users.Claimed(string(parts[1])))
-	return c.srv.node.Authenticate(ctx, "", string(parts[1]), string(parts[2]), c.net.RemoteAddr())
+	return c.srv.node.logins.Authenticate(ctx, "", string(parts[1]), string(parts[2]), c.net.RemoteAddr())
 }
 
 // scram handles the next message of a SCRAM exchange.
 func (c *conn) scram(ctx context.Context, msg []byte) (challenge []byte, done bool, err error) {
 	if c.auth.scram == nil {
-		s, ok := c.srv.node.BeginScram(c.auth.mechanism, "", c.net.RemoteAddr())
+		s, ok := c.srv.node.logins.BeginScram(c.auth.mechanism, "", c.net.RemoteAddr())
 		if !ok {
 			return nil, false, kernel.Errorf(kernel.CodeNotImplemented, "user", "", "unsupported SASL mechanism %s", c.auth.mechanism)
 		}

@@ -56,7 +56,7 @@ func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate b
 			}
 		}
 	}
-	err := c.client.AddPartitions(t.Name, q.Count, validate)
+	err := c.client.admin.AddPartitions(t.Name, q.Count, validate)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeInvalid {
 		return kerr.InvalidPartitions.Code, message(err)
 	}

@@ -34,5 +34,5 @@ func (c *conn) deleteGroup(name string) int16 {
 	if err := c.srv.groups.Delete(c.ctx, c.groupKey(name)); err != coordinator.OK {
 		return int16(err)
 	}
-	return commitCode(c.client.DeleteOffsets(epoch, name))
+	return commitCode(c.client.offsets.DeleteOffsets(epoch, name))
 }

@@ -23,7 +23,7 @@ const (
 
 func (c *conn) handleElectLeaders(req *kmsg.ElectLeadersRequest, resp *kmsg.ElectLeadersResponse) {
 	switch {
-	case c.client.AllowTag(kernel.TagAdministrator) != nil:
+	case c.client.access.AllowTag(kernel.TagAdministrator) != nil:
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	case req.ElectionType != preferredElection && req.ElectionType != uncleanElection:
 		resp.ErrorCode = kerr.InvalidRequest.Code

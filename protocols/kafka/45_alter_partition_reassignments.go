@@ -59,7 +59,7 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 	case mixed:
 		code, text = kerr.InvalidReplicaAssignment.Code, new("all partitions of a topic must have the same number of replicas")
 	case factor != 0 && factor != len(view.partition(t, 0).replicas):
-		err := c.client.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: []kernel.ConfigChange{setReplicationFactor(factor)}})
+		err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: []kernel.ConfigChange{setReplicationFactor(factor)}})
 		code, text = controllerCode(err), message(err)
 	}
 	for _, rp := range accepted {

@@ -60,7 +60,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 	if len(list) == 0 {
 		return
 	}
-	resp.ErrorCode = commitCode(c.client.DeletePartitionOffsets(epoch, req.Group, list))
+	resp.ErrorCode = commitCode(c.client.offsets.DeletePartitionOffsets(epoch, req.Group, list))
 	if resp.ErrorCode != 0 {
 		resp.Topics = nil
 	}

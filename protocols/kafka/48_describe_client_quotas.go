@@ -30,7 +30,7 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		resp.ErrorCode, resp.ErrorMessage = kerr.RequestTimedOut.Code, message(err)
 		return
 	}
-	if c.client.AllowTag(monitorTags...) != nil {
+	if c.client.access.AllowTag(monitorTags...) != nil {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		return
 	}
@@ -39,7 +39,7 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		return
 	}
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}
-	c.client.EachQuota(func(scope quota.Scope, quotas kernel.Quotas) {
+	c.client.quotas.EachQuota(func(scope quota.Scope, quotas kernel.Quotas) {
 		rate, ok := quotas.Limit(kernel.QuotaByteRate)
 		if !ok || scope.Tenant != "" || !matchesQuotaFilter(req, scope) {
 			return

@@ -19,7 +19,7 @@ import (
 func (c *conn) handleAlterClientQuotas(req *kmsg.AlterClientQuotasRequest, resp *kmsg.AlterClientQuotasResponse) {
 	refusal := c.awaitLease()
 	if refusal == nil {
-		refusal = c.client.AllowTag(kernel.TagAdministrator)
+		refusal = c.client.access.AllowTag(kernel.TagAdministrator)
 	}
 	for i := range req.Entries {
 		entry := &req.Entries[i]
@@ -72,7 +72,7 @@ func (c *conn) alterQuota(entry *kmsg.AlterClientQuotasRequestEntry, validateOnl
 		return err
 	}
 	op := entry.Ops[0]
-	return c.client.SetQuotas(c.ctx, scope, func(q kernel.Quotas) kernel.Quotas {
+	return c.client.quotas.SetQuotas(c.ctx, scope, func(q kernel.Quotas) kernel.Quotas {
 		if op.Remove {
 			return q.Without(kernel.QuotaByteRate)
 		}

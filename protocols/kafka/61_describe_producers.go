@@ -37,7 +37,7 @@ func (c *conn) handleDescribeProducers(req *kmsg.DescribeProducersRequest, resp 
 }
 
 func (c *conn) describeProducers(ctx context.Context, t *kernel.Topic, rp *kmsg.DescribeProducersResponseTopicPartition) {
-	producers, err := c.client.Producers(ctx, t.ID, rp.Partition)
+	producers, err := c.client.transactions.Producers(ctx, t.ID, rp.Partition)
 	rp.ErrorCode, rp.ErrorMessage = topicCode(err), message(err)
 	for _, p := range producers {
 		rp.ActiveProducers = append(rp.ActiveProducers, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{

@@ -44,7 +44,7 @@ func (c *conn) handleDescribeTransactions(req *kmsg.DescribeTransactionsRequest,
 // listTransactions returns the matching transactional IDs that the user may see, by name.
 func (c *conn) listTransactions(q transaction.Query) (list []transaction.Description, code int16) {
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
-		list, err = c.client.Transactions(ctx, q)
+		list, err = c.client.transactions.Transactions(ctx, q)
 		return err
 	})
 	return list, transactionCode(err, true)
@@ -59,8 +59,8 @@ func (c *conn) describeTransaction(d *transaction.Description, out *kmsg.Describ
 		out.StartTimestamp = d.Started.UnixMilli()
 	}
 	for i, p := range d.Partitions {
-		t, ok := c.client.TopicByID(p.Topic)
-		if !ok || !c.client.MayAny(topology.KindTopic, t.Name) {
+		t, ok := c.client.topics.TopicByID(p.Topic)
+		if !ok || !c.client.access.MayAny(topology.KindTopic, t.Name) {
 			continue
 		}
 		if len(out.Topics) == 0 || d.Partitions[i-1].Topic != p.Topic {

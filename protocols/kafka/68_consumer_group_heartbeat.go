@@ -81,7 +81,7 @@ func (c *conn) consumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) (q coo
 		return q, 0, 0, ""
 	}
 	q.Member = cmp.Or(q.Member, rand.Text())
-	stored, err := c.client.GroupConfig(req.Group)
+	stored, err := c.client.configs.GroupConfig(req.Group)
 	if err != nil {
 		return q, 0, groupCode(err), err.Error()
 	}
@@ -135,7 +135,7 @@ func (c *conn) subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) (s coordi
 		s.Names = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
 	for _, k := range req.SubscribedTopicNames {
-		if name, ok := topicName(k); ok && c.client.AllowAny(topology.KindTopic, name) != nil {
+		if name, ok := topicName(k); ok && c.client.access.AllowAny(topology.KindTopic, name) != nil {
 			return s, kerr.TopicAuthorizationFailed.Code
 		}
 	}

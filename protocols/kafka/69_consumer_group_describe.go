@@ -40,7 +40,7 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 	}
 	hidden := func(t coordinator.TopicPartitions) bool {
 		name, ok := topicName(t.Name)
-		return ok && !c.client.MayAny(topology.KindTopic, name)
+		return ok && !c.client.access.MayAny(topology.KindTopic, name)
 	}
 	for _, m := range d.Members {
 		if slices.ContainsFunc(m.Assignment, hidden) || slices.ContainsFunc(m.Target, hidden) {

@@ -49,8 +49,8 @@ func (c *conn) configResources(kind kmsg.ConfigResourceType) (names []string) {
 			names = append(names, *t.name)
 		}
 	case kind == kmsg.ConfigResourceTypeGroupConfig:
-		names = c.client.ConfiguredGroups()
-	case kind == kmsg.ConfigResourceTypeBroker && slices.ContainsFunc(monitorTags, c.client.HasTag):
+		names = c.client.configs.ConfiguredGroups()
+	case kind == kmsg.ConfigResourceTypeBroker && slices.ContainsFunc(monitorTags, c.client.access.HasTag):
 		for _, b := range c.brokers() {
 			names = append(names, strconv.Itoa(int(b.id)))
 		}

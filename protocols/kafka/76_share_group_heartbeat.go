@@ -51,7 +51,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 			return
 		}
 	}
-	stored, err := c.client.GroupConfig(req.GroupID)
+	stored, err := c.client.configs.GroupConfig(req.GroupID)
 	if err != nil {
 		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
 		return
@@ -111,7 +111,7 @@ func (c *conn) assignShareTopics(group string, config groupConfig, topics []stri
 	for _, k := range topics {
 		t, err := c.readableTopic(k)
 		if err == nil {
-			err = c.client.OpenShareGroup(config.spec(group, t.ID))
+			err = c.client.shares.OpenShareGroup(config.spec(group, t.ID))
 		}
 		switch {
 		case err == nil:
@@ -127,10 +127,10 @@ func (c *conn) assignShareTopics(group string, config groupConfig, topics []stri
 // read it. Errors: CodeAccessRefused, CodeNotFound.
 func (c *conn) readableTopic(k string) (*kernel.Topic, error) {
 	if name, ok := topicName(k); ok {
-		if err := c.client.Allow(kernel.Read, topology.KindTopic, name); err != nil {
+		if err := c.client.access.Allow(kernel.Read, topology.KindTopic, name); err != nil {
 			return nil, err
 		}
-		if t, ok := c.client.Topic(name); ok {
+		if t, ok := c.client.topics.Topic(name); ok {
 			if _, ok := visible(t); ok {
 				return t, nil
 			}

@@ -46,7 +46,7 @@ func (c *conn) describeShareOffsets(group, topic string, partitions []int32) kms
 	t, err := c.readableTopic(topic)
 	if err == nil {
 		out.TopicID = t.ID
-		progress, err = c.client.ShareGroupOffsets(group, t.ID)
+		progress, err = c.client.shares.ShareGroupOffsets(group, t.ID)
 	}
 	for _, index := range partitions {
 		p := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopicPartition()

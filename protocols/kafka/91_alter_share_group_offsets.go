@@ -19,7 +19,7 @@ func (c *conn) handleAlterShareGroupOffsets(req *kmsg.AlterShareGroupOffsetsRequ
 	if code != 0 {
 		return
 	}
-	config, err := c.client.GroupConfig(req.GroupID)
+	config, err := c.client.configs.GroupConfig(req.GroupID)
 	if err != nil {
 		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
 		return
@@ -52,7 +52,7 @@ func (c *conn) alterShareOffsets(group string, config groupConfig, q *kmsg.Alter
 		out.TopicID = t.ID
 	}
 	if len(offsets) > 0 {
-		err = c.client.SetShareGroupOffsets(config.spec(group, t.ID), offsets)
+		err = c.client.shares.SetShareGroupOffsets(config.spec(group, t.ID), offsets)
 	}
 	for i := range out.Partitions {
 		if p := &out.Partitions[i]; err != nil && p.ErrorCode == 0 {

@@ -29,7 +29,7 @@ func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRe
 		t, err := c.readableTopic(q.Topic)
 		if err == nil {
 			out.TopicID = t.ID
-			err = c.client.DeleteShareGroup(req.GroupID, t.ID)
+			err = c.client.shares.DeleteShareGroup(req.GroupID, t.ID)
 		}
 		out.ErrorCode, out.ErrorMessage = shareAdminCode(err), message(err)
 		resp.Topics = append(resp.Topics, out)

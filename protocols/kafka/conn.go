@@ -55,7 +55,7 @@ type conn struct {
 	waiting       atomic.Int32 // requests awaiting a response; decremented by the writer
 	auth          saslState
 	mechanism     string                    // of the login
-	client        client                    // set once authenticated; safe for concurrent use
+	client        *client                   // set once authenticated; safe for concurrent use
 	leaseDeadline atomic.Pointer[time.Time] // see awaitLease
 	produce       producer
 	throttle      quota.Throttle
@@ -116,7 +116,7 @@ func (s *Server) serve(nc net.Conn) {
 		c.recordDisconnect(err)
 	}
 	if c.auth.refusal != nil { // most clients disconnect instead of acknowledging the error
-		c.srv.node.Counters(protocol).Refused.Add(1)
+		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		err = fmt.Errorf("%w: %w", errLoginRefused, c.auth.refusal)
 	}
 	c.logClose(err)
@@ -315,7 +315,7 @@ func (c *conn) requireLogin(key int16) error {
 		err = c.login(id, how)
 	}
 	if err != nil {
-		c.srv.node.Counters(protocol).Refused.Add(1)
+		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		return fmt.Errorf("%w without SASL: %w", errLoginRefused, err)
 	}
 	return nil
@@ -326,10 +326,10 @@ func (c *conn) identify() (id kernel.Identity, mechanism string, err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
 	defer cancel()
 	if user, ok := listener.PeerUser(c.net); ok {
-		id, err = c.srv.node.Identify(ctx, auth.Credentials{User: user, Chains: listener.PeerChains(c.net), Remote: c.net.RemoteAddr()})
+		id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{User: user, Chains: listener.PeerChains(c.net), Remote: c.net.RemoteAddr()})
 		return id, mechanismCertificate, err
 	}
-	id, err = c.srv.node.Anonymous(ctx, "", c.net.RemoteAddr())
+	id, err = c.srv.node.logins.Anonymous(ctx, "", c.net.RemoteAddr())
 	return id, "", err
 }
 
@@ -367,15 +367,15 @@ func (c *conn) login(id kernel.Identity, mechanism string) error {
 		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
 	}
 	c.identifyAs(id)
-	client, err := c.srv.node.Connect(id, info, c.closeGracefully)
+	client, err := c.srv.node.logins.Connect(id, info, c.closeGracefully)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
 	c.client = client
 	c.mechanism = mechanism
-	c.throttle = client.Throttle()
+	c.throttle = client.writes.Throttle()
 	c.record(clientevent.Connected, "")
 	listener.Authenticated(c.net)
-	c.produce.to = client.Publisher(&c.produce)
+	c.produce.to = client.writes.Publisher(&c.produce)
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 // tenant, or an error code.
 func (c *conn) coordinate() (epoch uint64, code int16) {
 	s := c.srv
-	e, ctx, err := s.node.Coordinate(c.client.Identity().Tenant)
+	e, ctx, err := s.node.groups.Coordinate(c.client.Identity().Tenant)
 	if err != nil {
 		return 0, kerr.NotCoordinator.Code
 	}
@@ -56,7 +56,7 @@ func (c *conn) coordinatorNode() string {
 func (c *conn) committedOffsets(name string) ([]consumergroup.Offset, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
 	defer cancel()
-	return c.client.Offsets(ctx, name)
+	return c.client.offsets.Offsets(ctx, name)
 }
 
 // groupKey returns the key of a group in the connection's tenant.
@@ -73,18 +73,18 @@ func epochOf(key coordinator.Key, epoch uint64) consumergroup.Epoch {
 
 // Load implements coordinator.Store.
 func (m groupStore) Load(_ context.Context, epoch uint64, key coordinator.Key) ([]byte, coordinator.Error) {
-	value, err := m.srv.node.Metadata(epochOf(key, epoch), key.Group)
+	value, err := m.srv.node.groups.Metadata(epochOf(key, epoch), key.Group)
 	return value, groupError(err)
 }
 
 // Save implements coordinator.Store.
 func (m groupStore) Save(ctx context.Context, epoch uint64, key coordinator.Key, value []byte) coordinator.Error {
-	return groupError(m.srv.node.PutMetadata(ctx, epochOf(key, epoch), key.Group, value))
+	return groupError(m.srv.node.groups.PutMetadata(ctx, epochOf(key, epoch), key.Group, value))
 }
 
 // HasOffsets implements coordinator.Store.
 func (m groupStore) HasOffsets(epoch uint64, key coordinator.Key) bool {
-	return m.srv.node.HasOffsets(epochOf(key, epoch), key.Group)
+	return m.srv.node.groups.HasOffsets(epochOf(key, epoch), key.Group)
 }
 
 // groupError maps a kernel error to a group error.
@@ -113,7 +113,7 @@ func (m groupStore) Unreadable(key coordinator.Key, err error) {
 // loadGroups loads the groups of the connection's tenant that have metadata, and returns the
 // names of those that have offsets.
 func (c *conn) loadGroups(epoch uint64) (withOffsets []string, err error) {
-	withOffsets, withMetadata, err := c.srv.node.StoredGroups(epochOf(c.groupKey(""), epoch))
+	withOffsets, withMetadata, err := c.srv.node.groups.StoredGroups(epochOf(c.groupKey(""), epoch))
 	for _, name := range withMetadata {
 		c.srv.groups.Load(c.ctx, c.groupKey(name)) // a group that fails to load is not listed
 	}

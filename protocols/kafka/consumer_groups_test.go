@@ -85,7 +85,7 @@ func TestFindCoordinatorWaitsForAnElection(t *testing.T) {
 		var leader atomic.Value
 		cfg := Config{NodeID: 3, Log: zerolog.Nop(), Leader: func(uint32) (string, uint64) { return leader.Load().(string), 1 }}
 		twoNodes(&cfg)
-		s, err := newServer(newFake(), cfg)
+		s, err := newServer(newFake().node(), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

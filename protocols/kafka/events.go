@@ -20,7 +20,7 @@ func (c *conn) identifyAs(id kernel.Identity) {
 // record adds a client event. After the login it may be called from any goroutine.
 func (c *conn) record(kind clientevent.Kind, reason string) {
 	if c.net != nil {
-		c.srv.node.ClientEvents().Add(c.who, c.net.RemoteAddr(), kind, reason)
+		c.srv.node.monitor.ClientEvents().Add(c.who, c.net.RemoteAddr(), kind, reason)
 	}
 }
 

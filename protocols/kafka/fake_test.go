@@ -175,12 +175,25 @@ func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n
 
 func (n *fakeNode) ClientEvents() *clientevent.Log { return nil }
 
-func (n *fakeNode) Connect(id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (client, error) {
-	return &fakeClient{fakeNode: n, id: id}, nil
+func (n *fakeNode) Connect(id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (*client, error) {
+	return (&fakeClient{fakeNode: n, id: id}).client(), nil
+}
+
+func (n *fakeNode) node() node { return node{logins: n, monitor: n, disk: n, lease: n, groups: n} }
+
+func (c *fakeClient) client() *client {
+	return &client{
+		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c,
+		writes: c, reads: c, offsets: c, transactions: noTransactions{}, shares: c,
+	}
 }
 
 // unimplemented supplies the methods whose handlers are tested in integration/kafka.
-type unimplemented struct{ client }
+type unimplemented struct {
+	topicAdmin
+	offsetStore
+	shareGroupService
+}
 
 type fakeClient struct {
 	*fakeNode

@@ -34,7 +34,7 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 	}
 	ctx, cancel := context.WithTimeout(c.drain, timeout)
 	defer cancel()
-	response, err := c.srv.node.Forward(ctx, c.client.Identity(), c.host, frame)
+	response, err := c.srv.node.groups.Forward(ctx, c.client.Identity(), c.host, frame)
 	if err == nil {
 		r.sendRaw(response)
 	}
@@ -51,7 +51,7 @@ func hostAddr(host string) net.Addr {
 }
 
 // handleForwarded implements consumergroup.Handler. The response includes its header.
-func (s *Server) handleForwarded(ctx context.Context, client client, host string, frame []byte) ([]byte, error) {
+func (s *Server) handleForwarded(ctx context.Context, client *client, host string, frame []byte) ([]byte, error) {
 	h, rest, err := parseHeader(frame)
 	if err != nil {
 		return nil, err

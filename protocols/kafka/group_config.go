@@ -197,7 +197,7 @@ func (g groupConfig) arguments() (list []kernel.Argument) {
 
 // groupSettings returns all configs of a group for DescribeConfigs.
 func (c *conn) groupSettings(group string) (settings []setting, code int16, text string) {
-	config, err := c.client.GroupConfig(group)
+	config, err := c.client.configs.GroupConfig(group)
 	if err != nil {
 		return nil, groupCode(err), err.Error()
 	}
@@ -228,7 +228,7 @@ func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16,
 			return kerr.InvalidConfig.Code, fmt.Sprintf("%s must be %s", def.name, want)
 		}
 	}
-	err := c.client.AlterConfig(c.ctx, topology.KindGroup, group, update)
+	err := c.client.configs.AlterConfig(c.ctx, topology.KindGroup, group, update)
 	switch {
 	case err == nil:
 		return 0, ""

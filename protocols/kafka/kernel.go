@@ -20,22 +20,45 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// node is the subset of broker.Broker that the front-end uses.
-type node interface {
+// node holds the parts of the broker that the front-end uses.
+type node struct {
+	logins  authenticator
+	monitor monitor
+	disk    diskUsage
+	lease   nodeLease
+	groups  groupService
+}
+
+// authenticator identifies clients and opens their connections.
+type authenticator interface {
 	WaitReady(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Identify(ctx context.Context, c auth.Credentials) (kernel.Identity, error)
 	BeginScram(mechanism, tenant string, remote net.Addr) (*users.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
+	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*client, error)
+}
+
+// monitor counts traffic and keeps the events of clients.
+type monitor interface {
 	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	ClientEvents() *clientevent.Log
-	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
+}
+
+// diskUsage reports the space that this node uses.
+type diskUsage interface {
 	PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool)
 	DiskUsage() (dir string, total, free int64)
+}
+
+// nodeLease tells whether this node's topics and permissions are current.
+type nodeLease interface {
 	AwaitRenewal(stop <-chan struct{}) bool
 	AwaitLease(ctx context.Context) error
+}
 
-	// These are methods of consumergroup.Service.
+// groupService is the part of consumergroup.Service that the group coordinator uses.
+type groupService interface {
 	Coordinate(tenant string) (consumergroup.Epoch, context.Context, error)
 	Forward(ctx context.Context, id kernel.Identity, clientHost string, request []byte) ([]byte, error)
 	Metadata(by consumergroup.Epoch, group string) ([]byte, error)
@@ -44,48 +67,93 @@ type node interface {
 	StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, err error)
 }
 
-// client is the subset of broker.Conn that handlers use.
-type client interface {
+// client holds the parts of a broker.Conn, one for each family of requests.
+type client struct {
+	connection
+	access       authorizer
+	topics       topicFinder
+	admin        topicAdmin
+	configs      configStore
+	quotas       quotaAdmin
+	writes       logWriter
+	reads        logReader
+	offsets      offsetStore
+	transactions transactionService
+	shares       shareGroupService
+}
+
+// connection is the login of a client.
+type connection interface {
 	Identity() kernel.Identity
 	Adopt(id kernel.Identity) error
 	Counters() *kernel.TrafficCounters
 	Home() kernel.Location
 	Close()
+}
 
+// authorizer checks the client's permissions.
+type authorizer interface {
 	HasTag(tag string) bool
 	May(act kernel.Action, kind, name string) bool
 	MayAny(kind, name string) bool
 	Allow(act kernel.Action, kind, name string) error
 	AllowAny(kind, name string) error
 	AllowTag(tags ...string) error
+}
 
-	// EachQuota is quota.Service.Each, and SetQuotas is quota.Service.Set with an audit entry.
-	EachQuota(fn func(quota.Scope, kernel.Quotas))
-	SetQuotas(ctx context.Context, scope quota.Scope, change func(kernel.Quotas) kernel.Quotas) error
-
+// topicFinder finds the topics that requests name.
+type topicFinder interface {
 	Topic(name string) (*kernel.Topic, bool)
 	TopicByID(id kernel.TopicID) (*kernel.Topic, bool)
 	Topics() []*kernel.Topic
-	CreateTopic(ctx context.Context, spec topology.TopicSpec) (*kernel.Topic, error)
 	AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error)
+}
+
+// topicAdmin creates, grows and deletes topics.
+type topicAdmin interface {
+	CreateTopic(ctx context.Context, spec topology.TopicSpec) (*kernel.Topic, error)
 	AddPartitions(name string, count int32, dryRun bool) error
-	AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error
 	DeleteTopic(ctx context.Context, name string) error
 	DeleteRecords(ctx context.Context, id kernel.TopicID, partition int32, offset int64) (start int64, err error)
+}
 
+// configStore changes the configuration of topics and groups, and reads that of groups.
+type configStore interface {
+	AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error
+	ConfiguredGroups() []string
+	GroupConfig(group string) (map[string]string, error)
+}
+
+// quotaAdmin reads and changes quotas.
+type quotaAdmin interface {
+	// EachQuota is quota.Service.Each, and SetQuotas is quota.Service.Set with an audit entry.
+	EachQuota(fn func(quota.Scope, kernel.Quotas))
+	SetQuotas(ctx context.Context, scope quota.Scope, change func(kernel.Quotas) kernel.Quotas) error
+}
+
+// logWriter serves Produce and InitProducerId.
+type logWriter interface {
 	NewProducerID(ctx context.Context) (int64, error)
 	Publisher(done kernel.Completion) publisher
 	Throttle() quota.Throttle
+}
+
+// logReader serves Fetch and ListOffsets.
+type logReader interface {
 	ReadLogs(ctx context.Context, r *datagroup.LogRead)
 	LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []datagroup.LogAnswer
+}
 
-	ConfiguredGroups() []string
-	GroupConfig(group string) (map[string]string, error)
+// offsetStore holds the committed offsets of consumer groups.
+type offsetStore interface {
 	Offsets(ctx context.Context, group string) ([]consumergroup.Offset, error)
 	CommitOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error
 	DeleteOffsets(epoch uint64, group string) error
 	DeletePartitionOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error
+}
 
+// transactionService runs and describes transactions.
+type transactionService interface {
 	InitTransactions(ctx context.Context, id string, p transaction.Producer, timeout time.Duration) (transaction.Producer, error)
 	AddToTransaction(ctx context.Context, id string, p transaction.Producer, partitions []datagroup.Partition, verify bool) (datagroup.Transaction, error)
 	AddGroupToTransaction(ctx context.Context, id string, p transaction.Producer, group string) error
@@ -94,7 +162,10 @@ type client interface {
 	PendingOffsets(ctx context.Context, group string) (map[datagroup.Partition]bool, error)
 	Transactions(ctx context.Context, q transaction.Query) ([]transaction.Description, error)
 	Producers(ctx context.Context, topic kernel.TopicID, partition int32) ([]*datagrouppb.Producer, error)
+}
 
+// shareGroupService joins and administers share groups.
+type shareGroupService interface {
 	OpenShareGroup(spec topology.ShareGroupSpec) error
 	JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*consume.Consumer, error)
 	ShareGroups(name string) []topology.ShareGroupInfo
@@ -110,24 +181,31 @@ type publisher interface {
 	Close()
 }
 
-// brokerNode and brokerClient adapt the broker to the interfaces above.
-type brokerNode struct {
-	*broker.Broker
-	*consumergroup.Service
+func nodeOf(b *broker.Broker) node {
+	return node{logins: brokerNode{b}, monitor: b, disk: brokerNode{b}, lease: b.Controller, groups: b.ConsumerGroups}
 }
 
-func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
+func clientOf(conn *broker.Conn) *client {
+	c := brokerClient{conn}
+	return &client{
+		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c,
+		writes: c, reads: c, offsets: c, transactions: c, shares: c,
+	}
+}
+
+// brokerNode and brokerClient adapt the broker to the interfaces above.
+type brokerNode struct{ *broker.Broker }
+
+func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (*client, error) {
 	c, err := n.Broker.Connect(id, info, end)
 	if err != nil {
 		return nil, err
 	}
 	recordDenials(c)
-	return brokerClient{c}, nil
+	return clientOf(c), nil
 }
 
 func (n brokerNode) DiskUsage() (dir string, total, free int64) { return n.Node.DiskUsage() }
-func (n brokerNode) AwaitRenewal(stop <-chan struct{}) bool     { return n.Controller.AwaitRenewal(stop) }
-func (n brokerNode) AwaitLease(ctx context.Context) error       { return n.Controller.AwaitLease(ctx) }
 
 type brokerClient struct{ *broker.Conn }
 
@@ -145,7 +223,7 @@ func (c brokerClient) SetQuotas(ctx context.Context, scope quota.Scope, change f
 // otherwise. It waits for the renewal of a lease that has just expired, and then for at most
 // leaderWaitTimeout per outage and connection. awaitLease is safe for concurrent use.
 func (c *conn) awaitLease() error {
-	if c.srv.node.AwaitRenewal(c.drain.Done()) {
+	if c.srv.node.lease.AwaitRenewal(c.drain.Done()) {
 		if c.leaseDeadline.Load() != nil {
 			c.leaseDeadline.Store(nil)
 		}
@@ -157,5 +235,5 @@ func (c *conn) awaitLease() error {
 	}
 	ctx, cancel := context.WithDeadline(c.drain, deadline)
 	defer cancel()
-	return c.srv.node.AwaitLease(ctx)
+	return c.srv.node.lease.AwaitLease(ctx)
 }

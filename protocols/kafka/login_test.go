@@ -25,7 +25,7 @@ func TestLoginTimeLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, err := newServer(newFake(), Config{Log: zerolog.Nop()})
+				s, err := newServer(newFake().node(), Config{Log: zerolog.Nop()})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -91,6 +91,12 @@ type failingAuth struct {
 	err error
 }
 
+func (n failingAuth) node() node {
+	parts := n.fakeNode.node()
+	parts.logins = n
+	return parts
+}
+
 func (n failingAuth) Authenticate(context.Context, string, string, string, net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{}, n.err
 }
@@ -153,7 +159,10 @@ func TestLoginWaitsForLeader(t *testing.T) {
 	for name, last := range map[string]kmsg.Request{"SASL": login, "no SASL": kmsg.NewPtrMetadataRequest()} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, err := newServer(leaderless{newFake()}, Config{Log: zerolog.Nop()})
+				fake := newFake()
+				n := fake.node()
+				n.logins = leaderless{fake}
+				s, err := newServer(n, Config{Log: zerolog.Nop()})
 				if err != nil {
 					t.Fatal(err)
 				}

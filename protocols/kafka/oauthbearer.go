@@ -22,7 +22,7 @@ func (c *conn) oauthBearer(ctx context.Context, msg []byte) (id kernel.Identity,
 	if err != nil {
 		return id, nil, err
 	}
-	id, err = c.srv.node.Identify(ctx, auth.Credentials{Tenant: m.Tenant, Token: m.Token, Remote: c.net.RemoteAddr()})
+	id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{Tenant: m.Tenant, Token: m.Token, Remote: c.net.RemoteAddr()})
 	if err == nil {
 		err = m.Check(id)
 	}

@@ -15,7 +15,7 @@ func (c *conn) authorize(act kernel.Action, kind, name string) int16 {
 	if err := c.awaitLease(); err != nil {
 		return resourceCode(kind, err)
 	}
-	return resourceCode(kind, c.client.Allow(act, kind, name))
+	return resourceCode(kind, c.client.access.Allow(act, kind, name))
 }
 
 // authorizeAny is authorize for an operation that any permission allows.
@@ -23,12 +23,12 @@ func (c *conn) authorizeAny(kind, name string) int16 {
 	if err := c.awaitLease(); err != nil {
 		return resourceCode(kind, err)
 	}
-	return resourceCode(kind, c.client.AllowAny(kind, name))
+	return resourceCode(kind, c.client.access.AllowAny(kind, name))
 }
 
 // may is authorize for listings, where a missing permission is not a denial.
 func (c *conn) may(act kernel.Action, kind, name string) bool {
-	return c.awaitLease() == nil && c.client.May(act, kind, name)
+	return c.awaitLease() == nil && c.client.access.May(act, kind, name)
 }
 
 // resourceCode returns the code for err, which may be nil.
@@ -76,7 +76,7 @@ func (c *conn) topicOperations(kafkaName string) (ops int32) {
 // user can alter its settings over the Kafka protocol.
 func (c *conn) clusterOperations() int32 {
 	ops := int32(1 << kmsg.ACLOperationIdempotentWrite)
-	if slices.ContainsFunc(monitorTags, c.client.HasTag) {
+	if slices.ContainsFunc(monitorTags, c.client.access.HasTag) {
 		ops |= opsDescribe
 	}
 	return ops

@@ -140,7 +140,7 @@ func TestAdvertise(t *testing.T) {
 		t.Errorf("advertised %s:%d", b.Host, b.Port)
 	}
 	for _, bad := range []string{"0.0.0.0:9092", "[::]:9092", ":9092", "host", "host:0", "host:99999"} {
-		if _, err := newServer(newFake(), Config{Advertise: bad}); err == nil {
+		if _, err := newServer(newFake().node(), Config{Advertise: bad}); err == nil {
 			t.Errorf("%q may be advertised", bad)
 		}
 	}

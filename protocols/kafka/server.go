@@ -133,7 +133,7 @@ type Server struct {
 // NewServer returns a server backed by b. It fails if an advertised address is
 // invalid. The caller must call Shutdown.
 func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
-	s, err := newServer(brokerNode{b, b.ConsumerGroups}, cfg)
+	s, err := newServer(nodeOf(b), cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
 		if err != nil {
 			return nil, err
 		}
-		return s.handleForwarded(ctx, brokerClient{c}, host, frame)
+		return s.handleForwarded(ctx, clientOf(c), host, frame)
 	})
 	return s, nil
 }

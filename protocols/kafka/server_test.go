@@ -23,13 +23,13 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // start serves a node on loopback for the duration of the test.
-func start(t testing.TB, n node, change func(*Config)) (addr string, s *Server) {
+func start(t testing.TB, n interface{ node() node }, change func(*Config)) (addr string, s *Server) {
 	t.Helper()
 	cfg := Config{NodeID: 3, ClusterID: "test-cluster", Log: zerolog.Nop(), Groups: coordinator.Limits{InitialDelay: time.Millisecond}}
 	if change != nil {
 		change(&cfg)
 	}
-	s, err := newServer(n, cfg)
+	s, err := newServer(n.node(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func (c *conn) checkShareCoordinator(name string) int16 {
 // shareTopics returns the share groups on topics that Kafka clients can see. A non-empty
 // name selects one group ID.
 func (c *conn) shareTopics(name string) []topology.ShareGroupInfo {
-	return slices.DeleteFunc(c.client.ShareGroups(name), func(g topology.ShareGroupInfo) bool {
+	return slices.DeleteFunc(c.client.shares.ShareGroups(name), func(g topology.ShareGroupInfo) bool {
 		_, ok := visible(g.Topic)
 		return !ok
 	})
@@ -73,7 +73,7 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 	}
 	inUse := map[string]bool{}
 	for _, name := range c.srv.shareMembers.active(c.client.Identity().Tenant) {
-		if c.client.May(kernel.Read, topology.KindGroup, name) {
+		if c.client.access.May(kernel.Read, topology.KindGroup, name) {
 			inUse[name] = true
 		}
 	}
@@ -113,7 +113,7 @@ func (c *conn) deleteShareGroup(name string) int16 {
 		return kerr.PolicyViolation.Code
 	}
 	for _, g := range topics {
-		if err := c.client.DeleteShareGroup(name, g.Topic.ID); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+		if err := c.client.shares.DeleteShareGroup(name, g.Topic.ID); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 			return groupCode(err)
 		}
 	}

@@ -88,7 +88,7 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	if group == nil || kernel.CheckName(topology.KindGroup, *group) != nil || member == nil || *member == "" || len(*member) > maxShareMemberID {
 		return nil, newShareError(kerr.InvalidRequest, "the group ID or member ID is invalid")
 	}
-	if c.client.Allow(kernel.Read, topology.KindGroup, *group) != nil {
+	if c.client.access.Allow(kernel.Read, topology.KindGroup, *group) != nil {
 		return nil, newShareError(kerr.GroupAuthorizationFailed, "access to group '%s' refused", *group)
 	}
 	key := shareSessionKey{*group, *member}
@@ -118,7 +118,7 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 
 // refresh looks up the group's config, and drops the consumers of earlier leader terms.
 func (s *shareSession) refresh() {
-	s.config, s.configErr = s.conn.client.GroupConfig(s.group)
+	s.config, s.configErr = s.conn.client.configs.GroupConfig(s.group)
 	for _, t := range s.topics {
 		if t.consumer == nil {
 			continue
@@ -230,7 +230,7 @@ func (s *shareSession) join(t *shareTopic) shareError {
 	var err error
 	if t.consumer == nil {
 		t.epoch = epoch
-		t.consumer, err = s.conn.client.JoinShareGroup(s.config.spec(s.group, t.id), s.tag)
+		t.consumer, err = s.conn.client.shares.JoinShareGroup(s.config.spec(s.group, t.id), s.tag)
 	}
 	return sharePartitionError(err)
 }

@@ -35,7 +35,7 @@ func (c *conn) lookupTopic(k string) (coordinator.Topic, bool) {
 	if !ok {
 		return coordinator.Topic{}, false
 	}
-	t, ok := c.client.Topic(name)
+	t, ok := c.client.topics.Topic(name)
 	if !ok {
 		return coordinator.Topic{}, false
 	}
@@ -45,7 +45,7 @@ func (c *conn) lookupTopic(k string) (coordinator.Topic, bool) {
 
 // lookupPermitted implements coordinator.Lookup for the topics on which the user has any permission.
 func (c *conn) lookupPermitted(k string) (coordinator.Topic, bool) {
-	if name, ok := topicName(k); !ok || !c.client.MayAny(topology.KindTopic, name) {
+	if name, ok := topicName(k); !ok || !c.client.access.MayAny(topology.KindTopic, name) {
 		return coordinator.Topic{}, false
 	}
 	return c.lookupTopic(k)
@@ -62,7 +62,7 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 		}
 		names = slices.Clone(names)
 		for _, k := range matched {
-			if name, _ := topicName(k); c.client.May(kernel.Read, topology.KindTopic, name) {
+			if name, _ := topicName(k); c.client.access.May(kernel.Read, topology.KindTopic, name) {
 				names = append(names, k)
 			}
 		}
@@ -97,7 +97,7 @@ type regexResult struct {
 
 // match returns the Kafka names of the client's topics that pattern matches. The caller must not
 // modify the result.
-func (c *regexCache) match(client client, pattern string) ([]string, error) {
+func (c *regexCache) match(client *client, pattern string) ([]string, error) {
 	if len(pattern) > maxRegexBytes {
 		return nil, fmt.Errorf("the regular expression has %d bytes, the limit is %d", len(pattern), maxRegexBytes)
 	}
@@ -106,7 +106,7 @@ func (c *regexCache) match(client client, pattern string) ([]string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if start := time.Now(); !start.Before(r.until) {
-		r.names, r.err = matchTopics(pattern, client.Topics())
+		r.names, r.err = matchTopics(pattern, client.topics.Topics())
 		r.until = time.Now().Add(min(max(regexRefresh, regexRestFactor*time.Since(start)), maxRegexRefresh))
 		c.account(key, r, len(r.names))
 	}

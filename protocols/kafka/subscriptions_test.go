@@ -11,7 +11,7 @@ import (
 )
 
 // writeOnlyClient may do anything except read the topics whose name ends in "secret".
-type writeOnlyClient struct{ client }
+type writeOnlyClient struct{ authorizer }
 
 func (c writeOnlyClient) May(act kernel.Action, _, name string) bool {
 	return act != kernel.Read || !strings.HasSuffix(name, "secret")
@@ -28,7 +28,8 @@ func TestRegexSelectsWholeNamesThatTheUserMayRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &conn{srv: srv, client: writeOnlyClient{cl}}
+	cl.access = writeOnlyClient{cl.access}
+	c := &conn{srv: srv, client: cl}
 	for pattern, want := range map[string][]string{"a.*": {"a", "ab", "c"}, "a|b": {"a", "c"}, `\Qab`: {"ab", "c"}} {
 		topics, err := c.resolve(coordinator.Subscription{Names: []string{"c", "missing"}, Regex: pattern})
 		var got []string

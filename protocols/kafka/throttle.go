@@ -67,11 +67,11 @@ func (cost *produceCost) add(qt *kmsg.ProduceRequestTopic) {
 // mayProduce reports whether the user may write to a topic of a Produce request. It logs no denial.
 func (c *conn) mayProduce(version int16, qt *kmsg.ProduceRequestTopic) bool {
 	if version >= 13 {
-		t, ok := c.client.TopicByID(qt.TopicID)
-		return ok && c.client.May(kernel.Write, topology.KindTopic, t.Name)
+		t, ok := c.client.topics.TopicByID(qt.TopicID)
+		return ok && c.client.access.May(kernel.Write, topology.KindTopic, t.Name)
 	}
 	name, ok := topicName(qt.Topic)
-	return ok && c.client.May(kernel.Write, topology.KindTopic, name)
+	return ok && c.client.access.May(kernel.Write, topology.KindTopic, name)
 }
 
 // beginMute returns the throttle time of a request that has been counted.

@@ -17,7 +17,7 @@ func (c *conn) topic(k string) (t *kernel.Topic, code int16) {
 	if code := c.authorizeAny(topology.KindTopic, name); code != 0 {
 		return nil, code
 	}
-	if t, ok = c.client.Topic(name); ok {
+	if t, ok = c.client.topics.Topic(name); ok {
 		_, ok = visible(t)
 	}
 	if !ok {
@@ -58,7 +58,7 @@ func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
 	if err := c.awaitLease(); err != nil {
 		return nil, topicCode(err)
 	}
-	t, ok := c.client.TopicByID(id)
+	t, ok := c.client.topics.TopicByID(id)
 	if ok {
 		_, ok = visible(t)
 	}
@@ -77,6 +77,6 @@ func (c *conn) createTopic(k string) (*kernel.Topic, int16) {
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}
-	t, err := c.client.AutoCreateTopic(c.ctx, name)
+	t, err := c.client.topics.AutoCreateTopic(c.ctx, name)
 	return t, topicCode(err)
 }

@@ -29,7 +29,7 @@ func (c *conn) callCoordinator(call func(context.Context) error) error {
 func (c *conn) authorizeTransaction(id string) int16 {
 	err := c.awaitLease()
 	if err == nil {
-		err = c.client.AllowAny(transaction.Kind, id)
+		err = c.client.access.AllowAny(transaction.Kind, id)
 	}
 	return transactionCode(err, true)
 }
@@ -109,7 +109,7 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 		if c.produce.broken.Load() {
 			return errAfterUnknownOutcome
 		}
-		txn, err = c.client.AddToTransaction(ctx, *req.TransactionID, producer, partitions, req.Version < 12)
+		txn, err = c.client.transactions.AddToTransaction(ctx, *req.TransactionID, producer, partitions, req.Version < 12)
 		return err
 	})
 	code := transactionCode(err, false)
@@ -144,7 +144,7 @@ func (c *conn) fetchStable(req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequ
 	}
 	var pending map[datagroup.Partition]bool
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
-		pending, err = c.client.PendingOffsets(ctx, q.Group)
+		pending, err = c.client.transactions.PendingOffsets(ctx, q.Group)
 		return err
 	})
 	if err != nil {

@@ -27,7 +27,7 @@ func (sinkConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 
 // doneAtOnce completes publishes in batches of 64, as a commit does.
 type doneAtOnce struct {
-	attachment
+	publisher
 	c *conn
 	n int
 	t [64]uint64
@@ -66,7 +66,7 @@ func BenchmarkPublish(b *testing.B) {
 	for name, v := range map[string]byte{"311": wire.V311, "5": wire.V5} {
 		b.Run(name, func(b *testing.B) {
 			c := benchConn(b, v)
-			c.session = &doneAtOnce{c: c}
+			c.session = &attachment{publisher: &doneAtOnce{c: c}}
 			var props []byte
 			if v == wire.V5 {
 				props = wire.AppendUser(wire.AppendText(nil, wire.PropContentType, "text/plain"), "k", "v")

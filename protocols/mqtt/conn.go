@@ -42,7 +42,7 @@ type conn struct {
 	mechanism       string // authentication mechanism; "" = password or anonymous
 	enhanced        enhancedAuth
 	client          client
-	session         attachment
+	session         *attachment
 	expiry          time.Duration // Session Expiry Interval
 	connected       bool          // a successful CONNACK was sent
 	reasonStrings   bool          // the client accepts reason strings
@@ -276,7 +276,7 @@ func (c *conn) finish(err error) {
 		return
 	}
 	if err == errTakenOver {
-		_ = c.session.Drain(c.ctx) // so that the client need not publish again; takeOver bounds it
+		_ = c.session.publisher.Drain(c.ctx) // so that the client need not publish again; takeOver bounds it
 		c.Flush()
 	}
 	if e, ok := errors.AsType[*wire.Error](err); ok {

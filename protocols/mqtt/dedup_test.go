@@ -17,7 +17,7 @@ func TestDeduplicationID(t *testing.T) {
 	c.version = wire.V5
 	c.out.init(wire.V5, 0, 1024, &c.server.limits)
 	c.client = &fakeClient{node: n}
-	c.session = &fakePublisher{client: c.client.(*fakeClient), done: c}
+	c.session = &attachment{publisher: &fakePublisher{client: c.client.(*fakeClient), done: c}}
 	var p published
 	send := func(qos byte, id uint16, props []byte) {
 		t.Helper()

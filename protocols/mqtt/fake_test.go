@@ -126,7 +126,7 @@ func (c *fakeClient) WatchAlarms(fn func()) {
 	c.onAlarm = fn
 }
 
-func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Completion, onTakeover func()) (attachment, bool, error) {
+func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Completion, onTakeover func()) (*attachment, bool, error) {
 	id := a.ClientID
 	clean := a.Clean
 	expiry := a.Expiry
@@ -156,7 +156,8 @@ func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Co
 	s.onTakeover = onTakeover
 	s.detached = make(chan struct{})
 	s.will = a.Will
-	return &fakePublisher{s, c, done}, present, nil
+	p := &fakePublisher{s, c, done}
+	return &attachment{sessionState: p, publisher: p, filters: p}, present, nil
 }
 
 // fakePublisher is one attachment to a fakeSession.

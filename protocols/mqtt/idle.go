@@ -110,7 +110,7 @@ func (c *conn) readTimedOut() error {
 		return newError(wire.KeepAliveTimeout, "keep alive timeout")
 	}
 	canAwait := listener.CanAwaitInput(c.net)
-	if canAwait && !c.session.Trim() { // try again once the publishes have completed
+	if canAwait && !c.session.publisher.Trim() { // try again once the publishes have completed
 		if again := time.Now().Add(idleAfter); deadline.IsZero() || again.Before(deadline) {
 			deadline = again
 		}

@@ -54,7 +54,7 @@ func (c *conn) joinInbox() error {
 		return nil
 	}
 	in := &inbox{conn: c}
-	m, err := c.session.JoinInbox(c.ctx, in)
+	m, err := c.session.filters.JoinInbox(c.ctx, in)
 	if m == nil {
 		return err
 	}

@@ -38,15 +38,31 @@ type client interface {
 	Adopt(id kernel.Identity) error
 	Counters() *kernel.TrafficCounters
 	// Attach attaches a session whose publishes report to done.
-	Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (attachment, bool, error)
+	Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (*attachment, bool, error)
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
 	Throttle() quota.Throttle
 	Close()
 }
 
-// attachment is a session.Session with the connection's publisher.
-type attachment interface {
+// attachment holds the parts of a session.Session, and the connection's publisher.
+type attachment struct {
+	sessionState
+	publisher publisher
+	filters   subscriptionSet
+}
+
+// sessionState is what a session keeps from one connection to the next.
+type sessionState interface {
+	Expiry() time.Duration
+	Resume() session.Resumed
+	ReservePacketID(id kernel.QoS2ID, done func(error))
+	CompleteQoS2(id kernel.QoS2ID)
+	Detach(e session.Ending)
+}
+
+// publisher serves the client's PUBLISH and PUBREL packets.
+type publisher interface {
 	// Publish publishes exactly once under a QoS 2 packet ID, or normally if that is 0.
 	Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (matched int, err error)
 	// MayPublish is publish.Publisher.MayPublishName. For an empty topic it checks only the
@@ -57,17 +73,16 @@ type attachment interface {
 	// Trim releases the memory for publishing, and reports false if publishes still need it.
 	Trim() bool
 	Release(packetIDs []uint16, done func(unknown []uint16, err error))
-	Expiry() time.Duration
-	Resume() session.Resumed
+}
+
+// subscriptionSet changes a session's subscriptions and opens their messages.
+type subscriptionSet interface {
 	Subscribe(ctx context.Context, specs []session.Spec) ([]session.Subscribed, error)
 	Resubscribe(ctx context.Context, specs []session.Spec) ([]session.Subscribed, error)
 	JoinInbox(ctx context.Context, to kernel.Receiver) (consumer, error)
 	Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error)
 	Retained(filter string) cursor
 	RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error)
-	ReservePacketID(id kernel.QoS2ID, done func(error))
-	CompleteQoS2(id kernel.QoS2ID)
-	Detach(e session.Ending)
 }
 
 // cursor is a session.Cursor.
@@ -86,12 +101,13 @@ func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end 
 
 type brokerClient struct{ *broker.Conn }
 
-func (c brokerClient) Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (attachment, bool, error) {
+func (c brokerClient) Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (*attachment, bool, error) {
 	s, present, err := c.AttachSession(ctx, req, taken)
 	if err != nil {
 		return nil, false, err
 	}
-	return &brokerSession{Session: s, conn: c.Conn, done: done}, present, nil
+	all := &brokerSession{Session: s, conn: c.Conn, done: done}
+	return &attachment{sessionState: all, publisher: all, filters: all}, present, nil
 }
 
 type brokerSession struct {

@@ -123,7 +123,7 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 		return 0, errInUse
 	}
 	opt := publish.Options{Retain: m.Retain, ID: kernel.NewDedupID(c.in.id), Ordered: m.QoS > 0}
-	return c.session.Publish(packetID, topic, &c.in.rec, opt, token)
+	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
 }
 
 // reservedTopic reports the names that clients may not publish to.

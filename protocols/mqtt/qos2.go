@@ -33,7 +33,7 @@ func (c *conn) flushPubrels() {
 		return
 	}
 	c.released = nil
-	c.session.Release(ids, func(unknown []uint16, err error) { c.completed(ids, unknown, err) })
+	c.session.publisher.Release(ids, func(unknown []uint16, err error) { c.completed(ids, unknown, err) })
 }
 
 // completed sends the PUBCOMPs of a batch. A kernel goroutine may call it.

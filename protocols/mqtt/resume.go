@@ -79,7 +79,7 @@ func (c *conn) resume() error {
 		f := newSubscriber(c, sub)
 		specs[i] = session.Spec{Subscription: sub, To: f, Live: f}
 	}
-	results, err := c.session.Resubscribe(c.ctx, specs)
+	results, err := c.session.filters.Resubscribe(c.ctx, specs)
 	if err == nil {
 		err = c.joinInbox()
 	}

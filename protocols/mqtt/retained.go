@@ -294,7 +294,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 // readPage reads the next page of a stream. Without a leader it fails with CodeUnavailable.
 func (c *conn) readPage(st *retainedStream, maxMessages, maxBytes int, admit func(bytes int) bool) error {
 	if st.cursor == nil {
-		st.cursor = c.session.Retained(st.parent.filter)
+		st.cursor = c.session.filters.Retained(st.parent.filter)
 	}
 	page, more, err := st.cursor.Next(maxMessages, maxBytes, admit)
 	st.bytes = 0
@@ -453,7 +453,7 @@ func (c *conn) resendRetained(d *slot) bool {
 	if as.message != "" {
 		return s.resendCopy(d, as)
 	}
-	r, ok, err := c.session.RetainedAgain(as.name, as.version)
+	r, ok, err := c.session.filters.RetainedAgain(as.name, as.version)
 	if kernel.CodeOf(err) == kernel.CodeUnavailable {
 		s.resendLater(d)
 		return false

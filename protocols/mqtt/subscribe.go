@@ -145,7 +145,7 @@ func (c *conn) subscribeAll(specs []session.Spec) ([]session.Subscribed, error) 
 		}
 		return out, nil
 	}
-	out, err := c.session.Subscribe(c.ctx, specs)
+	out, err := c.session.filters.Subscribe(c.ctx, specs)
 	if err != nil {
 		return nil, err
 	}
@@ -302,7 +302,7 @@ func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error 
 // unsubscribeAll removes subscriptions from the session and from the connection.
 func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 	copies := c.copyInFlight(filters)
-	if existed, err = c.session.Unsubscribe(c.ctx, filters...); err != nil {
+	if existed, err = c.session.filters.Unsubscribe(c.ctx, filters...); err != nil {
 		return nil, err
 	}
 	for _, name := range filters {

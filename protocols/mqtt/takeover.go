@@ -66,7 +66,7 @@ func (c *conn) readRemaining() error {
 // subscribers on all nodes. The will and the publishes of the client's next connection may come
 // from another node, and would otherwise overtake them.
 func (c *conn) awaitPublishes() {
-	if c.session.Trim() {
+	if c.session.publisher.Trim() {
 		return
 	}
 	wait := settleTime
@@ -75,5 +75,5 @@ func (c *conn) awaitPublishes() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
-	_ = c.session.Drain(ctx) // a data group without a leader must not hold the session
+	_ = c.session.publisher.Drain(ctx) // a data group without a leader must not hold the session
 }

@@ -22,7 +22,7 @@ func (c *conn) admitPublish(first byte, body []byte) error {
 		return nil
 	}
 	topic := c.peekTopic(first, body)
-	c.throttle.SetRefused(topic == "" || !c.session.MayPublish(topic))
+	c.throttle.SetRefused(topic == "" || !c.session.publisher.MayPublish(topic))
 	return c.awaitTurn(len(body))
 }
 
@@ -76,7 +76,7 @@ func (c *conn) admitLargePublish() error {
 		return nil
 	}
 	if c.throttle.Limited() {
-		c.throttle.SetRefused(!c.session.MayPublish(string(c.reader.PendingTopic())))
+		c.throttle.SetRefused(!c.session.publisher.MayPublish(string(c.reader.PendingTopic())))
 	}
 	err := c.awaitTurn(size)
 	c.admitted = true
