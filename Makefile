@@ -108,11 +108,11 @@ test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9
 
 .PHONY: test-amqp091
 test-amqp091: build ## run amqp091-go's own integration tests against one node
-	sh integration/amqp/amqp091.sh $(BIN)
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/amqp -suite
 
 .PHONY: test-kgo
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
-	sh integration/kafka/kgo.sh $(BIN) -test.run '$(RUN)'
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/kafka -suite -args -- -test.run '$(RUN)'
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash

@@ -1,25 +1,20 @@
 #!/bin/sh
-# Runs amqp091-go's own integration tests, in the version that go.mod names, against one node.
+# Runs amqp091-go's own integration tests, in the version that go.mod names. TestAMQP091Suite
+# starts the node.
 #
-# usage: amqp091.sh BINARY [go test flags, such as -test.run TestIntegrationTx]
+# usage: amqp091.sh AMQP_ADDRESS HTTP_ADDRESS [go test flags, such as -test.run TestIntegrationTx]
 #
-# AMQP_PORT and HTTP_PORT are the node's ports. The tests hard-code RabbitMQ's ports, so
-# they are compiled from a copy in which those are replaced. Three tests check nothing
-# unless the server calls itself RabbitMQ.
+# The tests hard-code RabbitMQ's ports, so they are compiled from a copy in which those are replaced.
 set -eu
 
-bin=$1
-shift
-amqp=${AMQP_PORT:-15772}
-http=${HTTP_PORT:-15773}
+amqp=${1##*:}
+http=${2##*:}
+shift 2
 module=github.com/rabbitmq/amqp091-go
 dir=$(mktemp -d)
-trap 'kill $pid 2>/dev/null; wait; rm -rf "$dir"' EXIT
+trap 'rm -rf "$dir"' EXIT
 trap 'exit 1' INT TERM
 
-"$bin" serve --data "$dir/data" --amqp "127.0.0.1:$amqp" --http "127.0.0.1:$http" --mqtt off --kafka off \
-	--amqp-product RabbitMQ >"$dir/log" 2>&1 &
-pid=$!
 go mod download $module
 cp -R "$(go list -m -f '{{.Dir}}' $module)" "$dir/src"
 chmod -R u+w "$dir/src"
@@ -27,10 +22,6 @@ cd "$dir/src"
 files=$(grep -l '^//go:build integration' ./*_test.go)
 sed -i.orig -e "s/15672/$http/g" -e "s/:5672/:$amqp/g" $files internal/utils/http.go
 go test -c -tags integration -o "$dir/amqp091.test" .
-until grep -q 'Server startup complete' "$dir/log"; do
-	kill -0 $pid || { cat "$dir/log"; exit 1; }
-	sleep 0.1
-done
 
 tests=$(sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' $files | paste -s -d '|' -)
 status=0
