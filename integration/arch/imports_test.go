@@ -41,8 +41,7 @@ var allowedImports = []struct {
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
 	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
-	{"protocols/kafka/coordinator", append([]string{"protocols/kafka", "storage/codec"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/node/backup", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/node/backup", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"protocols/remote", []string{"kernel", "kernel/delivery/shovel", "kernel/rules/amqpmessage", "kernel/rules/fieldtable", "protocols/mqtt"}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
@@ -56,7 +55,7 @@ var belowProtocolState = []string{
 
 // adapterImports are the packages whose types appear in the broker's API.
 var adapterImports = []string{
-	"kernel", "kernel/control/audit", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish", "metasvc/rpc",
+	"kernel", "kernel/control/audit", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
 	"kernel/delivery/quota", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
 	"kernel/rules/amqpmessage", "kernel/rules/fieldtable", "kernel/rules/queuesettings",
 }
@@ -150,6 +149,9 @@ func under(folder, prefix string) bool {
 }
 
 func allowed(folder, imported string) bool {
+	if under(folder, "protocols") && (under(imported, "metasvc") || under(imported, "storage")) {
+		return false
+	}
 	if under(folder, "kernel") && under(imported, "kernel") && kernelLayer(imported) < kernelLayer(folder) {
 		return false
 	}
@@ -209,6 +211,9 @@ func TestImportRulesRefuseUpwardImports(t *testing.T) {
 		{"protocols/amqp", "kernel/datagroup/store"},
 		{"protocols/amqp", "kernel/datagroup/leader"},
 		{"protocols/mqtt", "protocols/amqp"},
+		{"protocols/kafka", "metasvc/rpc"},
+		{"protocols/kafka/coordinator", "storage/codec"},
+		{"protocols/remote", "protocols/amqp"},
 	} {
 		if allowed(c[0], c[1]) {
 			t.Errorf("%s may import %s, want it refused", c[0], c[1])

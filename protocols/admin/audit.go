@@ -7,10 +7,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
-	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // fields are details of an audit entry. Handlers name each one, so that no secret in a
@@ -120,33 +117,6 @@ func (e *auditEntry) add(details fields) {
 	if e != nil {
 		maps.Copy(e.details, details)
 	}
-}
-
-// write logs a separate entry with the request's actor.
-func (e *auditEntry) write(action string, details fields) {
-	if e != nil {
-		e.log.Write(audit.Entry{Event: audit.Change, Action: action, By: e.actor, Details: details})
-	}
-}
-
-func userFields(u *users.UserSpec) fields {
-	f := fields{"name": u.Name, "tags": nonNil(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
-	if u.Roles != nil {
-		f["roles"] = *u.Roles
-	}
-	return f
-}
-
-func permissionFields(p *kernel.Permission) fields {
-	return fields{"tenant": p.Tenant, "name": p.User, "configure": p.Configure, "write": p.Write, "read": p.Read}
-}
-
-func topicPermissionFields(p *kernel.TopicPermission) fields {
-	return fields{"tenant": p.Tenant, "name": p.User, "exchange": p.Exchange, "write": p.Write, "read": p.Read}
-}
-
-func (s *Server) policyFields(p *kernel.Policy) fields {
-	return fields{"tenant": p.Tenant, "name": p.Name, "pattern": p.Pattern, "definition": fieldtable.ObjectOf(p.Definition)}
 }
 
 // auditHashExport logs that the response to a read request reveals the password hashes of so many

@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
@@ -190,13 +191,13 @@ func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 // Both must exist.
 func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
 	vhost := c.args[0]
-	source := pathExchange(c.args[1])
+	source := definitions.ExchangeName(c.args[1])
 	target := c.args[2]
 	if _, ok := c.s.status.Exchange(vhost, source); !ok {
 		return nil, errNotFound
 	}
 	if toExchange {
-		target = pathExchange(target)
+		target = definitions.ExchangeName(target)
 		if _, ok := c.s.status.Exchange(vhost, target); !ok {
 			return nil, errNotFound
 		}
@@ -238,10 +239,10 @@ func postBinding(toExchange bool) handler {
 			return err
 		}
 		b := kernel.Binding{
-			Exchange: pathExchange(c.args[1]), Queue: c.args[2], Key: body.Key, Arguments: args, ToExchange: toExchange,
+			Exchange: definitions.ExchangeName(c.args[1]), Queue: c.args[2], Key: body.Key, Arguments: args, ToExchange: toExchange,
 		}
 		if toExchange {
-			b.Queue = pathExchange(b.Queue)
+			b.Queue = definitions.ExchangeName(b.Queue)
 		}
 		if err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.Bind(c.r.Context(), b) }); err != nil {
 			return err

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 )
 
 // Request body limits, in bytes.
@@ -53,7 +55,7 @@ func (c *call) decode(raw []byte, limit int64, v any) error {
 	if err := c.charge(bodyCopies*int64(len(raw)) + size); err != nil {
 		return err
 	}
-	return decode(raw, v)
+	return definitions.Decode(raw, v)
 }
 
 // decodedSize estimates the memory of the values in a JSON text, which need not be valid. It

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -172,14 +174,6 @@ func exportUser(u *kernel.User) userDefinition {
 	return d
 }
 
-// parameterDefinition is an exported operator policy, or the limits of a virtual host.
-type parameterDefinition struct {
-	VHost     string `json:"vhost,omitempty"`
-	Component string `json:"component"`
-	Name      string `json:"name"`
-	Value     any    `json:"value"`
-}
-
 type vhostDefinition struct {
 	Name        string        `json:"name"`
 	Description string        `json:"description"`
@@ -277,14 +271,14 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	e.exchangeLogs(vhosts, tag)
 	e.array("routes", func(add func(any)) {
 		for _, g := range s.topicRoutes(vhosts...) {
-			add(defineRoute(g.Spec.Route, tag(g.Address.Tenant)))
+			add(definitions.DescribeRoute(g.Spec.Route, tag(g.Address.Tenant)))
 		}
 	})
 }
 
-func exportTopic(t *kernel.Topic, vhost string) topicDefinition {
+func exportTopic(t *kernel.Topic, vhost string) definitions.Topic {
 	retention := retentionMillis(t.Retention)
-	return topicDefinition{t.Name, vhost, flexInt(t.Partitions), &retention, t.Retention.Bytes, t.Config}
+	return definitions.Topic{t.Name, vhost, definitions.Int(t.Partitions), &retention, t.Retention.Bytes, t.Config}
 }
 
 // ownPolicyKeys are the policy keys that RabbitMQ rejects.
@@ -306,7 +300,7 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 		info.VHost = tag(p.Tenant)
 		if p.Operator {
 			value := fields{"pattern": info.Pattern, "apply-to": info.ApplyTo, "definition": info.Definition, "priority": info.Priority}
-			parameters = append(parameters, parameterDefinition{info.VHost, operatorPolicies, p.Name, value})
+			parameters = append(parameters, definitions.Parameter{info.VHost, definitions.ComponentOperatorPolicy, p.Name, value})
 			continue
 		}
 		reduced := info
@@ -324,12 +318,12 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	for _, vhost := range vhosts {
 		t, _ := s.topology.Tenant(vhost)
 		if limits, _ := splitQuotas(t.Quotas); len(limits) > 0 {
-			parameters = append(parameters, parameterDefinition{tag(vhost), vhostLimits, "limits", limits})
+			parameters = append(parameters, definitions.Parameter{tag(vhost), definitions.ComponentVHostLimits, "limits", limits})
 		}
 	}
 	for _, spec := range s.definedShovels(vhosts...) {
 		if spec.Result == nil {
-			parameters = append(parameters, defineShovel(spec, tag(spec.Tenant)))
+			parameters = append(parameters, definitions.DescribeShovel(spec, tag(spec.Tenant)))
 		}
 	}
 	e.value("parameters", parameters)
@@ -340,4 +334,35 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 // predeclared reports whether an exchange exists in every virtual host by default.
 func predeclared(name string) bool {
 	return name == kernel.ExchangeDefault || strings.HasPrefix(name, "amq.")
+}
+
+// publishQuotas would make RabbitMQ refuse the limits of a virtual host or user.
+var publishQuotas = []string{kernel.QuotaMessageRate, kernel.QuotaByteRate, kernel.QuotaStoredBytes}
+
+// splitQuotas separates the quotas of a virtual host or local user by their section.
+func splitQuotas(q kernel.Quotas) (limits, own kernel.Quotas) {
+	limits, own = q.With(nil), q.With(nil)
+	maps.DeleteFunc(limits, func(name string, _ int64) bool { return slices.Contains(publishQuotas, name) })
+	maps.DeleteFunc(own, func(name string, _ int64) bool { return !slices.Contains(publishQuotas, name) })
+	return limits, own
+}
+
+// exportQuotas returns the section "quotas" of a virtual host, or of the broker if vhost is empty.
+func (s *Server) exportQuotas(vhost string) []definitions.Quotas {
+	list := []definitions.Quotas{}
+	s.broker.Quotas.Each(func(scope quota.Scope, q kernel.Quotas) {
+		if vhost != "" && scope.Tenant != vhost {
+			return
+		}
+		if scope.NeedsUser() || scope.User == "" && !scope.EachUser {
+			_, q = splitQuotas(q)
+		}
+		if vhost != "" {
+			scope.Tenant = ""
+		}
+		if len(q) > 0 {
+			list = append(list, definitions.Quotas{definitions.DescribeScope(scope), definitions.Limits(q)})
+		}
+	})
+	return list
 }

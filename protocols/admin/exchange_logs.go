@@ -3,26 +3,18 @@ package admin
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
 // Exchange logs are a Trivium extension.
 
-// exchangeLogDefinition is an exchange log in responses and definitions files.
-type exchangeLogDefinition struct {
-	Exchange string `json:"exchange"`
-	VHost    string `json:"vhost,omitempty"`
-	Topic    string `json:"topic"`
-	User     string `json:"user,omitempty"` // empty: no permissions apply
-}
-
 // exchangeLogInfo describes an exchange log.
 type exchangeLogInfo struct {
-	exchangeLogDefinition
+	definitions.ExchangeLog
 	Partitions int32  `json:"partitions"`
 	Retention  int64  `json:"retention_ms"`
 	State      string `json:"state"`            // running or blocked
@@ -36,7 +28,7 @@ func (s *Server) exchangeLog(vhost, exchange string) *exchangeLogInfo {
 	if !ok {
 		return nil
 	}
-	info := &exchangeLogInfo{exchangeLogDefinition: exchangeLogDefinition{l.Exchange, l.Tenant, l.Topic, l.User}, State: "running"}
+	info := &exchangeLogInfo{ExchangeLog: definitions.ExchangeLog{l.Exchange, l.Tenant, l.Topic, l.User}, State: "running"}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions
 		info.Retention = retentionMillis(t.Config.Cleanup(t.Retention))
@@ -61,15 +53,15 @@ func getExchangeLog(c *call) error {
 // caller or of the user that an administrator names, also if it replaces another user's. Partitions and retention also apply to an existing topic.
 func putExchangeLog(c *call) error {
 	var body struct {
-		Topic      string   `json:"topic"`
-		Partitions *flexInt `json:"partitions"`
-		Retention  *int64   `json:"retention_ms"`
-		User       string   `json:"user"`
+		Topic      string           `json:"topic"`
+		Partitions *definitions.Int `json:"partitions"`
+		Retention  *int64           `json:"retention_ms"`
+		User       string           `json:"user"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	vhost, exchange := c.args[0], pathExchange(c.args[1])
+	vhost, exchange := c.args[0], definitions.ExchangeName(c.args[1])
 	if old := c.s.exchangeLog(vhost, exchange); old != nil {
 		body.Topic = cmp.Or(body.Topic, old.Topic)
 	}
@@ -79,7 +71,7 @@ func putExchangeLog(c *call) error {
 		return err
 	}
 	if body.Partitions != nil {
-		spec.Partitions = partitions(*body.Partitions)
+		spec.Partitions = body.Partitions.Int32()
 	}
 	auditOf(c.r).add(fields{"topic": spec.Name})
 	var created bool
@@ -123,43 +115,7 @@ func deleteExchangeLog(c *call) error {
 func (e *exporter) exchangeLogs(vhosts []string, tag func(string) string) {
 	e.array("exchange_logs", func(add func(any)) {
 		for _, l := range e.c.s.status.ExchangeLogs(vhosts...) {
-			add(exchangeLogDefinition{l.Exchange, tag(l.Tenant), l.Topic, l.User})
+			add(definitions.ExchangeLog{l.Exchange, tag(l.Tenant), l.Topic, l.User})
 		}
 	})
-}
-
-// addExchangeLog plans an exchange log of a definitions file. A missing topic is created.
-func (p *importPlan) addExchangeLog(d *exchangeLogDefinition) error {
-	exchange := pathExchange(d.Exchange)
-	name := cmp.Or(d.Topic, topology.DefaultLogTopic(exchange))
-	if err := cmp.Or(p.needVHost(d.VHost), topology.CheckExchangeLog(exchange, name)); err != nil {
-		return err
-	}
-	if d.User != "" {
-		if err := p.checkGrant(d.User, d.VHost); err != nil {
-			return err
-		}
-	}
-	if _, ok := p.routingType(d.VHost, exchange); !ok {
-		return fmt.Errorf("no exchange '%s' in vhost '%s'", exchange, d.VHost)
-	}
-	if p.isOnlyQueue(d.VHost, name) {
-		return fmt.Errorf("'%s' is a queue; an exchange log needs a topic of its own", name)
-	}
-	if err := p.addDestination(d.VHost, name); err != nil {
-		return err
-	}
-	spec := topology.ExchangeLogSpec{Exchange: exchange, User: d.User, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
-	p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
-	return nil
-}
-
-// isOnlyQueue reports whether a name will be that of a queue which was not created as a topic.
-func (p *importPlan) isOnlyQueue(vhost, name string) bool {
-	planned := p.queueNames[objectKey{vhost, name}]
-	state := p.s.broker.View.State()
-	if t, ok := state.Topic(vhost, kernel.Plain, name); ok {
-		return !t.Log && (planned || topology.IsQueue(state, t))
-	}
-	return planned && !slices.ContainsFunc(p.topics, func(t inVHost[topology.TopicSpec]) bool { return t.vhost == vhost && t.object.Name == name })
 }

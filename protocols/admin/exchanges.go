@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
@@ -75,18 +76,11 @@ func listExchanges(c *call) error {
 
 // exchange returns the exchange named in the path.
 func (c *call) exchange() (kernel.Exchange, error) {
-	x, ok := c.s.status.Exchange(c.args[0], pathExchange(c.args[1]))
+	x, ok := c.s.status.Exchange(c.args[0], definitions.ExchangeName(c.args[1]))
 	if !ok {
 		return x, errNotFound
 	}
 	return x, nil
-}
-
-func pathExchange(name string) string {
-	if name == defaultExchangeName {
-		return kernel.ExchangeDefault
-	}
-	return name
 }
 
 // getExchange is GET /api/exchanges/{vhost}/{name}.
@@ -102,36 +96,13 @@ func getExchange(c *call) error {
 	}{c.s.exchangeInfo(&x, c.exchangeTraffic()), []struct{}{}, []struct{}{}})
 }
 
-// exchangeBody is the body of PUT /api/exchanges/{vhost}/{name}.
-type exchangeBody struct {
-	Type       string            `json:"type"`
-	Durable    flexBool          `json:"durable"`
-	AutoDelete flexBool          `json:"auto_delete"`
-	Internal   flexBool          `json:"internal"`
-	Arguments  fieldtable.Object `json:"arguments"`
-}
-
-func (s *Server) newExchange(name string, b *exchangeBody) (kernel.Exchange, error) {
-	args, err := b.Arguments.Arguments()
-	if err != nil {
-		return kernel.Exchange{}, err
-	}
-	if b.Type == "" {
-		b.Type = string(kernel.Direct)
-	}
-	return kernel.Exchange{
-		Name: name, Type: kernel.ExchangeType(b.Type), Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete),
-		Internal: bool(b.Internal), Arguments: args,
-	}, nil
-}
-
 // putExchange is PUT /api/exchanges/{vhost}/{name}.
 func putExchange(c *call) error {
-	var body exchangeBody
+	var body definitions.ExchangeSettings
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	x, err := c.s.newExchange(pathExchange(c.args[1]), &body)
+	x, err := body.Exchange(definitions.ExchangeName(c.args[1]))
 	if err != nil {
 		return err
 	}

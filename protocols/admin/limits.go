@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 )
 
 // These are RabbitMQ's routes for quotas, which it calls limits. See also quotas.go.
@@ -70,7 +71,7 @@ func putLimit(set setQuotas) handler {
 		if err := c.read(&body); err != nil {
 			return err
 		}
-		if err := requireKeys("value", body.Value == nil); err != nil {
+		if err := definitions.RequireKeys("value", body.Value == nil); err != nil {
 			return err
 		}
 		auditOf(c.r).add(fields{"value": *body.Value})

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
@@ -138,7 +139,7 @@ func TestRouteTable(t *testing.T) {
 }
 
 func TestLenientJSONTypes(t *testing.T) {
-	var f flexBool
+	var f definitions.Bool
 	for text, want := range map[string]bool{`true`: true, `"true"`: true, `false`: false, `"false"`: false, `null`: false} {
 		if err := json.Unmarshal([]byte(text), &f); err != nil || bool(f) != want {
 			t.Errorf("%s: %v %v", text, f, err)
@@ -156,7 +157,7 @@ func TestLenientJSONTypes(t *testing.T) {
 	if got, want := fmt.Sprintf("%#v", v), `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
-	var w tagList
+	var w definitions.Tags
 	for text, want := range map[string]string{`"a, b,,"`: "a b", `["a","b"]`: "a b", `""`: "", `[]`: ""} {
 		if err := json.Unmarshal([]byte(text), &w); err != nil || strings.Join(w, " ") != want {
 			t.Errorf("%s: %q %v", text, w, err)

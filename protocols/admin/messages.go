@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
@@ -42,24 +43,6 @@ func (b *publishBody) body() ([]byte, error) {
 	return nil, badRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 }
 
-// requireKeys takes pairs of a key name and a bool that is true if the key is missing. It
-// reports the missing keys in RabbitMQ's format.
-func requireKeys(keys ...any) error {
-	text := ""
-	for i := 0; i < len(keys); i += 2 {
-		if keys[i+1].(bool) {
-			if text != "" {
-				text += ","
-			}
-			text += fmt.Sprintf("{key_missing,%s}", keys[i])
-		}
-	}
-	if text == "" {
-		return nil
-	}
-	return badRequest("[" + text + "]")
-}
-
 // publish is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
 // stored, and the response has "routed": false.
 func publish(c *call) error {
@@ -68,7 +51,7 @@ func publish(c *call) error {
 		return err
 	}
 	defer conn.Close()
-	if err := conn.Allow(kernel.Write, topology.KindExchange, pathExchange(c.args[1])); err != nil {
+	if err := conn.Allow(kernel.Write, topology.KindExchange, definitions.ExchangeName(c.args[1])); err != nil {
 		return err
 	}
 	raw, err := c.readBody(publishLimit, maxDecoded)
@@ -79,7 +62,7 @@ func publish(c *call) error {
 	if err := c.decode(raw, maxDecoded, &b); err != nil {
 		return err
 	}
-	err = requireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
+	err = definitions.RequireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
 	if err != nil {
 		return err
 	}
@@ -153,10 +136,10 @@ const (
 
 // getBody is the body of POST /api/queues/{vhost}/{name}/get.
 type getBody struct {
-	Count    *flexInt `json:"count"`
-	AckMode  *string  `json:"ackmode"`
-	Encoding *string  `json:"encoding"`
-	Truncate *flexInt `json:"truncate"`
+	Count    *definitions.Int `json:"count"`
+	AckMode  *string          `json:"ackmode"`
+	Encoding *string          `json:"encoding"`
+	Truncate *definitions.Int `json:"truncate"`
 }
 
 // message is a message fetched from a queue.
@@ -184,7 +167,7 @@ func getMessages(c *call) error {
 	if err := c.read(&b); err != nil {
 		return err
 	}
-	if err := requireKeys("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
+	if err := definitions.RequireKeys("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
 		return err
 	}
 	mode, ok := ackModes[*b.AckMode]

@@ -1,6 +1,10 @@
 package admin
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+)
 
 // Parameters other than shovels configure RabbitMQ plugins that Trivium does not have. Their lists
 // are empty, and setting one fails.
@@ -20,19 +24,13 @@ func unsupported(what string) handler {
 	}
 }
 
-// globalParameter is an element of GET /api/global-parameters.
-type globalParameter struct {
-	Name  string `json:"name"`
-	Value any    `json:"value"`
-}
-
-func (s *Server) globalParameters() []globalParameter {
-	return []globalParameter{{"cluster_name", s.clusterName()}}
+func (s *Server) globalParameters() []definitions.GlobalParameter {
+	return []definitions.GlobalParameter{{"cluster_name", s.clusterName()}}
 }
 
 // listGlobalParameters is GET /api/global-parameters.
 func listGlobalParameters(c *call) error {
-	return list(c, c.s.globalParameters(), func(p *globalParameter) string { return p.Name }, func(p *globalParameter) any { return p })
+	return list(c, c.s.globalParameters(), func(p *definitions.GlobalParameter) string { return p.Name }, func(p *definitions.GlobalParameter) any { return p })
 }
 
 // getClusterName is GET /api/cluster-name.

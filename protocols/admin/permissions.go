@@ -2,19 +2,11 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 )
 
-// permissionInfo describes a user's permissions in a virtual host.
-type permissionInfo struct {
-	User      string `json:"user"`
-	VHost     string `json:"vhost"`
-	Configure string `json:"configure"`
-	Write     string `json:"write"`
-	Read      string `json:"read"`
-}
-
 func describePermission(p *kernel.Permission) any {
-	return permissionInfo{p.User, p.Tenant, p.Configure, p.Write, p.Read}
+	return definitions.Permission{p.User, p.Tenant, p.Configure, p.Write, p.Read}
 }
 
 // listPermissions lists the permissions that match want.
@@ -57,12 +49,12 @@ func putPermission(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	if err := requireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
+	if err := definitions.RequireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return err
 	}
 	_, absent := c.s.broker.Permission(c.args[0], c.args[1])
 	p := kernel.Permission{Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read}
-	auditOf(c.r).add(permissionFields(&p))
+	auditOf(c.r).add(definitions.PermissionFields(&p))
 	if err := c.s.broker.PutPermission(c.r.Context(), p); err != nil {
 		return permissionError(err)
 	}
@@ -89,17 +81,8 @@ func deletePermission(c *call) error {
 	return c.noContent()
 }
 
-// topicPermissionInfo describes the routing keys that a user may use on an exchange.
-type topicPermissionInfo struct {
-	User     string `json:"user"`
-	VHost    string `json:"vhost"`
-	Exchange string `json:"exchange"`
-	Write    string `json:"write"`
-	Read     string `json:"read"`
-}
-
 func describeTopicPermission(p *kernel.TopicPermission) any {
-	return topicPermissionInfo{p.User, p.Tenant, p.Exchange, p.Write, p.Read}
+	return definitions.TopicPermission{p.User, p.Tenant, p.Exchange, p.Write, p.Read}
 }
 
 // topicPermissions returns the topic permissions that match want.
@@ -154,11 +137,11 @@ func putTopicPermission(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	if err := requireKeys("exchange", body.Exchange == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
+	if err := definitions.RequireKeys("exchange", body.Exchange == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return err
 	}
 	p := kernel.TopicPermission{Tenant: c.args[0], User: c.args[1], Exchange: *body.Exchange, Write: *body.Write, Read: *body.Read}
-	auditOf(c.r).add(topicPermissionFields(&p))
+	auditOf(c.r).add(definitions.TopicPermissionFields(&p))
 	created := true
 	for _, old := range c.topicPermissions(topicPermissionBetween) {
 		created = created && old.Exchange != p.Exchange

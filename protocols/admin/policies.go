@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
@@ -21,34 +21,6 @@ type policyInfo struct {
 
 func (s *Server) policyInfo(p *kernel.Policy) policyInfo {
 	return policyInfo{p.Tenant, p.Name, p.Pattern, string(p.ApplyTo), fieldtable.ObjectOf(p.Definition), p.Priority}
-}
-
-// policyBody is the body of PUT /api/policies/{vhost}/{name}.
-type policyBody struct {
-	Pattern    *string            `json:"pattern"`
-	ApplyTo    string             `json:"apply-to"`
-	Definition *fieldtable.Object `json:"definition"`
-	Priority   flexInt            `json:"priority"`
-}
-
-// policy converts and validates a policyBody.
-func (s *Server) policy(vhost string, operator bool, name string, b *policyBody) (kernel.Policy, error) {
-	p := kernel.Policy{Tenant: vhost, Name: name, Operator: operator, ApplyTo: kernel.PolicyTarget(b.ApplyTo), Priority: int(b.Priority)}
-	if err := requireKeys("pattern", b.Pattern == nil, "definition", b.Definition == nil); err != nil {
-		return p, err
-	}
-	if b.ApplyTo == "" {
-		p.ApplyTo = kernel.PolicyAll
-	}
-	p.Pattern = *b.Pattern
-	var err error
-	if p.Definition, err = b.Definition.Arguments(); err != nil {
-		return p, err
-	}
-	if err := topology.CheckPolicy(&p); err != nil {
-		return p, badRequest("Validation failed\n\n" + err.Error() + "\n")
-	}
-	return p, nil
 }
 
 // listPolicies lists the policies of the virtual host in the path, or of all that the user
@@ -80,18 +52,18 @@ func getPolicy(operator bool) handler {
 // putPolicy is PUT /api/policies/{vhost}/{name}.
 func putPolicy(operator bool) handler {
 	return func(c *call) error {
-		var body policyBody
+		var body definitions.PolicySettings
 		if err := c.read(&body); err != nil {
 			return err
 		}
-		p, err := c.s.policy(c.args[0], operator, c.args[1], &body)
+		p, err := body.Policy(c.args[0], operator, c.args[1])
 		if err != nil {
 			return err
 		}
 		if !c.hasRole(roleAdministrator) { // an administrator could grant itself any permission
 			p.Author = auth.Subject(c.user.Identity(p.Tenant))
 		}
-		auditOf(c.r).add(c.s.policyFields(&p))
+		auditOf(c.r).add(definitions.PolicyFields(&p))
 		_, absent := c.s.topology.Policy(p.Tenant, operator, p.Name)
 		if err := c.s.topology.PutPolicy(c.r.Context(), p); err != nil {
 			return err

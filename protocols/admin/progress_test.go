@@ -28,10 +28,10 @@ func TestProgressReports(t *testing.T) {
 		for header, want := range map[string][]string{"": nil, "true": {"2/4", "4/4"}} {
 			w, r := &interimRecorder{ResponseRecorder: httptest.NewRecorder()}, httptest.NewRequest("POST", "/", nil)
 			r.Header.Set(ProgressHeader, header)
-			p := importProgress{report: progressReporter(w, r), total: 4}
-			for range 4 {
+			report := progressReporter(w, r)
+			for i := range int64(4) {
 				time.Sleep(progressEvery / 2)
-				p.step()
+				report(i+1, 4)
 			}
 			if !slices.Equal(w.reports, want) {
 				t.Errorf("request header %q: got reports %v, want %v", header, w.reports, want)

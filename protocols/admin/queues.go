@@ -8,9 +8,9 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
@@ -136,31 +136,13 @@ func getQueue(c *call) error {
 	return writeObject(c, out)
 }
 
-// queueBody is the body of PUT /api/queues/{vhost}/{name}.
-type queueBody struct {
-	Durable    flexBool          `json:"durable"`
-	AutoDelete flexBool          `json:"auto_delete"`
-	Exclusive  flexBool          `json:"exclusive"`
-	Arguments  fieldtable.Object `json:"arguments"`
-}
-
-// newQueue converts a declaration.
-func newQueue(name string, b *queueBody) (spec topology.QueueSpec, err error) {
-	if b.Exclusive {
-		return spec, badRequest("exclusive queues cannot be declared over HTTP")
-	}
-	spec = topology.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
-	spec.Arguments, err = b.Arguments.Table()
-	return spec, err
-}
-
 // putQueue is PUT /api/queues/{vhost}/{name}.
 func putQueue(c *call) error {
-	var body queueBody
+	var body definitions.QueueSettings
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	spec, err := newQueue(c.args[1], &body)
+	spec, err := body.Spec(c.args[1])
 	if err != nil {
 		return err
 	}

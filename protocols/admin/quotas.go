@@ -10,27 +10,13 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
-// quotaScope is the JSON form of quota.Scope.
-type quotaScope struct {
-	VHost    string   `json:"vhost,omitempty"`
-	User     string   `json:"user,omitempty"`
-	EachUser flexBool `json:"each_user,omitempty"`
-}
-
-func describeScope(s quota.Scope) quotaScope {
-	return quotaScope{VHost: s.Tenant, User: s.User, EachUser: flexBool(s.EachUser)}
-}
-
-func (s quotaScope) scope() quota.Scope {
-	return quota.Scope{Tenant: s.VHost, User: s.User, EachUser: bool(s.EachUser)}
-}
-
 // quotaInfo describes one quota.
 type quotaInfo struct {
-	quotaScope
+	definitions.QuotaScope
 	Name  string `json:"name"`
 	Limit int64  `json:"limit"`
 	Usage *int64 `json:"usage"` // nil for each user
@@ -48,7 +34,7 @@ func listQuotas(c *call) error {
 		return monitors || s.EachUser || s.User == c.user.Name
 	})
 	return list(c, rows, func(q *quota.Quota) string { return q.Tenant + q.User + " " + q.Name }, func(q *quota.Quota) any {
-		info := quotaInfo{quotaScope: describeScope(q.Scope), Name: q.Name, Limit: q.Limit}
+		info := quotaInfo{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
 		if q.Usage >= 0 {
 			info.Usage = &q.Usage
 		}
@@ -62,16 +48,16 @@ func putQuotas(c *call) error {
 		return err
 	}
 	var body struct {
-		quotaScope
+		definitions.QuotaScope
 		Limits map[string]*int64 `json:"limits"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	if err := requireKeys("limits", body.Limits == nil); err != nil {
+	if err := definitions.RequireKeys("limits", body.Limits == nil); err != nil {
 		return err
 	}
-	scope := body.scope()
+	scope := body.Scope()
 	named := kernel.Quotas{}
 	for name, limit := range body.Limits {
 		named[name] = kernel.Unlimited

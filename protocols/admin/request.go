@@ -1,14 +1,10 @@
 package admin
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"strconv"
-	"strings"
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -63,36 +59,6 @@ func (c *call) withConn(vhost string, fn func(*broker.Conn) error) error {
 	return fn(conn)
 }
 
-func decode(raw []byte, v any) error {
-	raw = bytes.TrimSpace(raw)
-	if len(raw) == 0 {
-		return nil
-	}
-	if raw[0] != '{' || !json.Valid(raw) {
-		return badRequest("not_json")
-	}
-	if err := json.Unmarshal(raw, v); err != nil {
-		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			return badRequest(describeTypeError(wrong))
-		}
-		return badRequest(err.Error())
-	}
-	return nil
-}
-
-// describeTypeError names the field whose value has the wrong type.
-func describeTypeError(wrong *json.UnmarshalTypeError) string {
-	kind, _, _ := strings.Cut(wrong.Value, " ") // "number 1.5"
-	article := "a"
-	if kind == "array" || kind == "object" {
-		article = "an"
-	}
-	if wrong.Field == "" {
-		return fmt.Sprintf("invalid type: got %s %s", article, kind)
-	}
-	return fmt.Sprintf("invalid type for '%s': got %s %s", wrong.Field, article, kind)
-}
-
 // writeJSON sends a 200 response.
 func (c *call) writeJSON(body any) error {
 	b, err := json.Marshal(body)
@@ -131,34 +97,5 @@ func (c *call) createdOrUpdated(created bool) error {
 // noContent sends a 204 response.
 func (c *call) noContent() error {
 	c.writeStatus(http.StatusNoContent)
-	return nil
-}
-
-// flexBool is a boolean that clients may also send as a string.
-type flexBool bool
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (f *flexBool) UnmarshalJSON(b []byte) error {
-	switch string(b) {
-	case "true", `"true"`:
-		*f = true
-	case "false", `"false"`, "null", `""`:
-		*f = false
-	default:
-		return fmt.Errorf("invalid boolean %.20s", b)
-	}
-	return nil
-}
-
-// flexInt is an integer that clients may also send as a string.
-type flexInt int
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (n *flexInt) UnmarshalJSON(b []byte) error {
-	v, err := strconv.Atoi(string(bytes.Trim(b, `"`)))
-	if err != nil {
-		return fmt.Errorf("invalid integer %.20s", b)
-	}
-	*n = flexInt(v)
 	return nil
 }

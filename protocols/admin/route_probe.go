@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	publishing "github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
@@ -101,7 +102,7 @@ func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
 	if q.Has("mqtt_topic") == (q.Has("exchange") || q.Has("routing_key")) {
 		return p, badRequest("give either mqtt_topic, or exchange and routing_key")
 	}
-	p = publishing.Probe{Name: q.Get("mqtt_topic"), Exchange: pathExchange(q.Get("exchange")), Key: q.Get("routing_key")}
+	p = publishing.Probe{Name: q.Get("mqtt_topic"), Exchange: definitions.ExchangeName(q.Get("exchange")), Key: q.Get("routing_key")}
 	if q.Has("mqtt_topic") && (kernel.CheckFilter(p.Name) != nil || kernel.HasWildcard(p.Name)) {
 		return p, badRequest("mqtt_topic must be a topic name without wildcards")
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
@@ -47,7 +48,7 @@ func getTopicConfig(c *call) error {
 func putTopicConfig(c *call) error {
 	var body struct {
 		Config     map[string]json.RawMessage `json:"config"`
-		Partitions *flexInt                   `json:"partitions"`
+		Partitions *definitions.Int           `json:"partitions"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
@@ -65,16 +66,16 @@ func putTopicConfig(c *call) error {
 	name := c.args[1]
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		t, ok := conn.Topic(name)
-		grow := ok && body.Partitions != nil && partitions(*body.Partitions) != t.Partitions
+		grow := ok && body.Partitions != nil && body.Partitions.Int32() != t.Partitions
 		if grow { // so that an invalid request changes nothing
-			if err := conn.AddPartitions(name, partitions(*body.Partitions), true); err != nil {
+			if err := conn.AddPartitions(name, body.Partitions.Int32(), true); err != nil {
 				return err
 			}
 		}
 		if err := conn.AlterConfig(c.r.Context(), topology.KindTopic, name, update); err != nil || !grow {
 			return err
 		}
-		return conn.AddPartitions(name, partitions(*body.Partitions), false)
+		return conn.AddPartitions(name, body.Partitions.Int32(), false)
 	})
 	if err != nil {
 		return err

@@ -2,59 +2,20 @@ package admin
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
 // Topic routes are a Trivium extension. Like RabbitMQ's shovels, policymakers manage them.
 
-// routeDefinition is a topic route in requests, responses and definitions files.
-type routeDefinition struct {
-	Name       string  `json:"name"`
-	VHost      string  `json:"vhost,omitempty"`
-	Topic      string  `json:"topic"`
-	Exchange   *string `json:"exchange,omitempty"` // nil for a route to MQTT
-	Template   string  `json:"template"`
-	QoS        *uint8  `json:"qos"` // nil means 1
-	Retain     bool    `json:"retain"`
-	DeadLetter string  `json:"dead_letter,omitempty"`
-	User       string  `json:"user"`
-}
-
-func defineRoute(r *kernel.TopicRoute, vhost string) routeDefinition {
-	d := routeDefinition{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User}
-	if r.ToExchange {
-		d.Exchange = &r.Exchange
-	}
-	return d
-}
-
-func (d *routeDefinition) route() kernel.TopicRoute {
-	r := kernel.TopicRoute{
-		Tenant: d.VHost, Name: d.Name, Topic: d.Topic, Template: d.Template, QoS: 1, Retain: d.Retain, DeadLetter: d.DeadLetter, User: d.User,
-	}
-	if d.Exchange != nil {
-		r.ToExchange, r.Exchange = true, *d.Exchange
-	}
-	if r.Exchange == kernel.DefaultExchangeResource {
-		r.Exchange = kernel.ExchangeDefault
-	}
-	if d.QoS != nil {
-		r.QoS = *d.QoS
-	}
-	return r
-}
-
 // routeInfo describes a topic route and its progress.
 type routeInfo struct {
-	routeDefinition
+	definitions.Route
 	State       string `json:"state"`            // running, blocked or down
 	Reason      string `json:"reason,omitempty"` // why it is blocked
 	*routeStats        // nil while the state is down
@@ -68,7 +29,7 @@ type routeStats struct {
 }
 
 func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
-	info := routeInfo{routeDefinition: defineRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
+	info := routeInfo{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
 	if g.Stats == nil {
 		return info
 	}
@@ -123,13 +84,13 @@ func getTopicRoute(c *call) error {
 // also if it replaces another user's. Only an administrator may name a different user.
 func putTopicRoute(c *call) error {
 	var body struct {
-		routeDefinition
+		definitions.Route
 		FromBeginning bool `json:"from_beginning"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	if err := requireKeys("topic", body.Topic == ""); err != nil {
+	if err := definitions.RequireKeys("topic", body.Topic == ""); err != nil {
 		return err
 	}
 	body.VHost = c.args[0]
@@ -139,8 +100,8 @@ func putTopicRoute(c *call) error {
 		return err
 	}
 	body.User = user
-	r := body.route()
-	auditOf(c.r).add(routeFields(&r))
+	r := body.Parse()
+	auditOf(c.r).add(definitions.RouteFields(&r))
 	var created bool
 	err = c.withConn(r.Tenant, func(conn *broker.Conn) (err error) {
 		created, err = conn.PutRoute(r, body.FromBeginning)
@@ -150,11 +111,6 @@ func putTopicRoute(c *call) error {
 		return err
 	}
 	return c.createdOrUpdated(created)
-}
-
-// routeFields returns the audit details of a route.
-func routeFields(r *kernel.TopicRoute) fields {
-	return fields{"route": defineRoute(r, r.Tenant)}
 }
 
 // deleteTopicRoute is DELETE /api/routes/{vhost}/{name}.
@@ -167,25 +123,4 @@ func deleteTopicRoute(c *call) error {
 		return err
 	}
 	return c.noContent()
-}
-
-// addRoute plans a route of a definitions file.
-func (p *importPlan) addRoute(d *routeDefinition) error {
-	r := d.route()
-	if err := cmp.Or(topology.CheckRoute(&r), p.checkGrant(r.User, r.Tenant)); err != nil {
-		return err
-	}
-	for _, name := range []string{r.Topic, r.DeadLetter} {
-		if name != "" && !p.hasDestination(r.Tenant, name) {
-			return fmt.Errorf("no topic or queue '%s' in vhost '%s'", name, r.Tenant)
-		}
-	}
-	if _, ok := p.routingType(r.Tenant, r.Exchange); r.Exchange != kernel.ExchangeDefault && !ok {
-		return fmt.Errorf("no exchange '%s' in vhost '%s'", r.Exchange, r.Tenant)
-	}
-	if old, ok := p.s.topicRoute(r.Tenant, r.Name); ok && old.Topic.Name != r.Topic {
-		return errors.New("a route of that name reads another topic")
-	}
-	p.routes = append(p.routes, inVHost[kernel.TopicRoute]{r.Tenant, r})
-	return nil
 }

@@ -1,12 +1,12 @@
 package admin
 
 import (
-	"math"
 	"slices"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -128,9 +128,9 @@ func getTopic(c *call) error {
 // With "If-None-Match: *" it only creates.
 func putTopic(c *call) error {
 	var body struct {
-		Partitions *flexInt `json:"partitions"`
-		Retention  *int64   `json:"retention_ms"`
-		Placement  string   `json:"placement"`
+		Partitions *definitions.Int `json:"partitions"`
+		Retention  *int64           `json:"retention_ms"`
+		Placement  string           `json:"placement"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
@@ -141,7 +141,7 @@ func putTopic(c *call) error {
 	}
 	spec := topology.TopicSpec{Name: c.args[1], Partitions: 1, Retention: keep}
 	if body.Partitions != nil {
-		spec.Partitions = partitions(*body.Partitions)
+		spec.Partitions = body.Partitions.Int32()
 	}
 	if body.Placement != "" {
 		if spec.Config, err = spec.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: body.Placement}}); err != nil {
@@ -187,9 +187,6 @@ func topicRetention(ms *int64) (kernel.Retention, error) {
 	}
 	return kernel.RetainMillis(*ms), nil
 }
-
-// partitions clamps n to int32. The kernel rejects counts that are out of range.
-func partitions(n flexInt) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
 
 // deleteTopic is DELETE /api/topics/{vhost}/{name}.
 func deleteTopic(c *call) error {

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
@@ -55,49 +56,21 @@ func getUser(c *call) error {
 	return writeObject(c, describeUser(&u))
 }
 
-// userBody is the body of PUT /api/users/{name}.
-type userBody struct {
-	Password  *string  `json:"password"`
-	Hash      *string  `json:"password_hash"`
-	Algorithm string   `json:"hashing_algorithm"`
-	Tags      *tagList `json:"tags"`
-	// Roles, a Trivium extension, stay unchanged if they are omitted.
-	Roles *[]string `json:"roles"`
-	// Keep leaves the password unchanged. It is a Trivium extension.
-	Keep flexBool `json:"keep_password"`
-}
-
-func (b *userBody) spec(name string) (users.UserSpec, error) {
-	if b.Tags == nil {
-		return users.UserSpec{}, badRequest("tags_not_present")
-	}
-	spec := users.UserSpec{Name: name, Tags: *b.Tags, Roles: b.Roles, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
-	switch {
-	case b.Hash != nil && *b.Hash == "":
-		spec.NoPassword = true
-	case b.Hash != nil:
-		spec.PasswordHash = b.Hash
-	default:
-		spec.Password = b.Password
-	}
-	return spec, nil
-}
-
 // putUser is PUT /api/users/{name}. As in RabbitMQ, a body with neither password nor
 // password_hash removes the user's password.
 func putUser(c *call) error {
-	var body userBody
+	var body definitions.UserSettings
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	spec, err := body.spec(c.args[0])
+	spec, err := body.Spec(c.args[0])
 	if err != nil {
 		return err
 	}
 	if spec.Password == nil && spec.PasswordHash == nil {
 		spec.NoPassword = !bool(body.Keep)
 	}
-	auditOf(c.r).add(userFields(&spec))
+	auditOf(c.r).add(definitions.UserFields(&spec))
 	_, missing := c.s.broker.User(spec.Name)
 	if err := c.s.broker.PutUser(c.r.Context(), spec); err != nil {
 		return err

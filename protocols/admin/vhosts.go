@@ -1,11 +1,8 @@
 package admin
 
 import (
-	"encoding/json"
-	"fmt"
-	"strings"
-
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
@@ -33,9 +30,6 @@ type vhostMetadata struct {
 func metadataOf(t *kernel.Tenant) vhostMetadata {
 	return vhostMetadata{t.Description, nonNil(t.Tags), t.DefaultQueueType.String()}
 }
-
-// undefined is RabbitMQ's value for an unset default queue type.
-const undefined = "undefined"
 
 // vhostTotals sums the queues and delayed messages of a virtual host.
 type vhostTotals struct {
@@ -106,70 +100,15 @@ func getVHost(c *call) error {
 	return writeObject(c, c.s.vhostInfo(&t, c.measureVHosts(t.Name)[t.Name]))
 }
 
-// maxTags limits the tags in a string, whose memory decodedSize does not count.
-const maxTags = 32
-
-// tagList decodes from a JSON array or a comma-separated string.
-type tagList []string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (w *tagList) UnmarshalJSON(b []byte) error {
-	var list []string
-	if err := json.Unmarshal(b, &list); err == nil {
-		*w = list
-		return nil
-	}
-	var text string
-	if err := json.Unmarshal(b, &text); err != nil {
-		return fmt.Errorf("tags must be an array or a string: %w", err)
-	}
-	if strings.Count(text, ",") >= maxTags {
-		return fmt.Errorf("more than %d tags must be given as an array", maxTags)
-	}
-	*w = tagList{}
-	for _, tag := range strings.Split(text, ",") {
-		tag = strings.TrimSpace(tag)
-		if tag != "" {
-			*w = append(*w, tag)
-		}
-	}
-	return nil
-}
-
-// vhostBody is the body of PUT /api/vhosts/{vhost}.
-type vhostBody struct {
-	Description string   `json:"description"`
-	Tags        tagList  `json:"tags"`
-	Tracing     flexBool `json:"tracing"`
-	DefaultType string   `json:"default_queue_type"`
-}
-
-// tenant converts and validates the body. Without a default queue type, an existing
-// virtual host keeps its own.
-func (b *vhostBody) tenant(s *Server, name string) (kernel.Tenant, error) {
-	old, _ := s.topology.Tenant(name)
-	t := kernel.Tenant{Name: name, Description: b.Description, Tags: b.Tags, DefaultQueueType: old.DefaultQueueType}
-	if b.Tracing {
-		return t, badRequest("tracing is not supported")
-	}
-	if b.DefaultType != "" && b.DefaultType != undefined {
-		var ok bool
-		if t.DefaultQueueType, ok = kernel.ParseQueueType(b.DefaultType); !ok {
-			return t, badRequest("default_queue_type must be classic, quorum or stream")
-		}
-	}
-	return t, kernel.CheckName("tenant", name)
-}
-
 // putVHost is PUT /api/vhosts/{vhost}. A local user who creates a virtual host gets full
 // permissions in it.
 func putVHost(c *call) error {
-	var body vhostBody
+	var body definitions.VHostSettings
 	if err := c.read(&body); err != nil {
 		return err
 	}
 	name, ctx := c.args[0], c.r.Context()
-	t, err := body.tenant(c.s, name)
+	t, err := body.Tenant(c.s.topology, name)
 	if err != nil {
 		return err
 	}

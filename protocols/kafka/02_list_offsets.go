@@ -8,7 +8,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // ListOffsets, versions 0-10.
@@ -144,7 +143,7 @@ func (q *offsetQueries) run(c *conn) {
 	defer cancel()
 	for i, a := range c.client.reads.LogOffsets(ctx, q.list) {
 		if kernel.Unserved(a.Err) { // a lookup has no effect, so its outcome does not matter
-			a.Err = rpc.ErrNotLeader
+			a.Err = errNotLeader
 		}
 		q.fill[i](&a)
 	}

@@ -124,3 +124,6 @@ func message(err error) *string {
 	text := err.Error()
 	return &text
 }
+
+// errNotLeader sends a client to the leader of a partition.
+var errNotLeader error = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "this node is not the leader"}

@@ -12,7 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // A share session (KIP-932) belongs to one connection and has one kernel consumer per
@@ -137,7 +136,7 @@ func (s *shareSession) ledTopic(id kernel.TopicID) (t *kernel.Topic, epoch int32
 	}
 	node, term := s.conn.srv.cfg.Leader(t.Location.Group)
 	if node != s.conn.srv.cfg.Node {
-		return nil, 0, sharePartitionError(rpc.ErrNotLeader)
+		return nil, 0, sharePartitionError(errNotLeader)
 	}
 	return t, int32(term), shareError{}
 }

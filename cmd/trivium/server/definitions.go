@@ -9,8 +9,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/metasvc"
-	"github.com/trivium-mq/trivium/protocols/admin"
 )
 
 // definitionsMark names the checksum of the last definitions file that was loaded.
@@ -35,8 +35,8 @@ func (n *process) loadDefinitions() error {
 	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
 		return nil
 	}
-	skipped, err := n.http.LoadDefinitions(n.ctx, n.broker, file, c.SkipUnsupported)
-	if errors.Is(err, admin.ErrDefinitions) {
+	skipped, err := definitions.Load(n.ctx, n.broker, n.audit.Log, file, c.SkipUnsupported)
+	if errors.Is(err, definitions.ErrInvalid) {
 		return ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
 	if err != nil {

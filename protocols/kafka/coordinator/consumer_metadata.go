@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/storage/codec"
+	"github.com/twmb/franz-go/pkg/kbin"
 )
 
 // The metadata of a consumer group is its whole state except for timers.
@@ -22,14 +22,14 @@ func isConsumerMetadata(b []byte) bool { return len(b) > 0 && b[0] == consumerMe
 
 // appendMetadata appends the encoding of the group.
 func (g *consumerGroup) appendMetadata(b []byte) []byte {
-	b = codec.AppendUint(append(b, consumerMetadataVersion), uint64(g.epoch))
-	b = codec.AppendUint(b, uint64(len(g.names)))
+	b = appendUint(append(b, consumerMetadataVersion), uint64(g.epoch))
+	b = appendUint(b, uint64(len(g.names)))
 	position := make(map[TopicID]uint64, len(g.names))
 	for i, id := range slices.SortedFunc(maps.Keys(g.names), compareIDs) {
 		position[id] = uint64(i)
-		b = codec.AppendString(append(b, id[:]...), g.names[id])
+		b = appendBytes(append(b, id[:]...), g.names[id])
 	}
-	b = codec.AppendUint(b, uint64(len(g.members)))
+	b = appendUint(b, uint64(len(g.members)))
 	for _, m := range g.members {
 		b = m.appendMetadata(b, position)
 	}
@@ -38,24 +38,24 @@ func (g *consumerGroup) appendMetadata(b []byte) []byte {
 
 func (m *consumer) appendMetadata(b []byte, position map[TopicID]uint64) []byte {
 	for _, s := range []string{m.id, m.instance, m.rack, m.clientID, m.clientHost, m.assignor, m.subscription.Regex} {
-		b = codec.AppendString(b, s)
+		b = appendBytes(b, s)
 	}
 	for _, n := range []int64{m.session.Milliseconds(), m.rebalance.Milliseconds(), int64(m.epoch), int64(m.previousEpoch), int64(m.oldestEpoch)} {
-		b = codec.AppendUint(b, uint64(n))
+		b = appendUint(b, uint64(n))
 	}
-	b = codec.AppendFlags(b, m.away)
-	b = codec.AppendUint(b, uint64(len(m.subscription.Names)))
+	b = kbin.AppendBool(b, m.away)
+	b = appendUint(b, uint64(len(m.subscription.Names)))
 	for _, name := range m.subscription.Names {
-		b = codec.AppendString(b, name)
+		b = appendBytes(b, name)
 	}
-	b = codec.AppendUint(b, uint64(len(m.topics)))
+	b = appendUint(b, uint64(len(m.topics)))
 	for _, t := range m.topics {
-		b = codec.AppendUint(codec.AppendUint(b, position[t.ID]), uint64(t.Partitions))
+		b = appendUint(appendUint(b, position[t.ID]), uint64(t.Partitions))
 	}
 	for _, set := range [][]Partition{m.target, m.assigned, m.revoking} {
-		b = codec.AppendUint(b, uint64(len(set)))
+		b = appendUint(b, uint64(len(set)))
 		for _, p := range set {
-			b = codec.AppendUint(codec.AppendUint(b, position[p.Topic]), uint64(p.Index))
+			b = appendUint(appendUint(b, position[p.Topic]), uint64(p.Index))
 		}
 	}
 	return appendProtocols(b, m.protocols)
@@ -64,58 +64,58 @@ func (m *consumer) appendMetadata(b []byte, position map[TopicID]uint64) []byte 
 // decodeConsumerGroup decodes and validates the metadata of a consumer group. The result does not
 // alias b, and must be started before it is used.
 func decodeConsumerGroup(b []byte) (*consumerGroup, error) {
-	r := &codec.Reader{B: b[1:]}
+	r := newReader(b[1:])
 	g := newConsumerGroup(nil, nil)
-	g.epoch = int32(r.UpTo(maxRestored))
-	topics := make([]Topic, r.CountOf(len(TopicID{})))
+	g.epoch = int32(r.upTo(maxRestored))
+	topics := make([]Topic, r.countOf(len(TopicID{})))
 	for i := range topics {
 		t := &topics[i]
-		copy(t.ID[:], r.Bytes(len(t.ID)))
+		copy(t.ID[:], r.Span(len(t.ID)))
 		t.Name = readText(r)
 		g.names[t.ID] = t.Name
 	}
 	const least = 19 // bytes of a member
-	for n := r.CountOf(least); n > 0 && r.Err() == nil; n-- {
+	for n := r.countOf(least); n > 0 && !r.failed(); n-- {
 		g.members = append(g.members, readConsumer(r, topics))
 	}
-	if err := r.Done(); err != nil {
+	if err := r.done(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadMetadata, err)
 	}
 	return g, g.index()
 }
 
-func readConsumer(r *codec.Reader, topics []Topic) *consumer {
+func readConsumer(r *reader, topics []Topic) *consumer {
 	m := &consumer{}
 	for _, s := range []*string{&m.id, &m.instance, &m.rack, &m.clientID, &m.clientHost, &m.assignor, &m.subscription.Regex} {
 		*s = readText(r)
 	}
 	for _, d := range []*time.Duration{&m.session, &m.rebalance} {
-		*d = time.Duration(r.UpTo(math.MaxInt32)) * time.Millisecond
+		*d = time.Duration(r.upTo(math.MaxInt32)) * time.Millisecond
 	}
 	for _, epoch := range []*int32{&m.epoch, &m.previousEpoch, &m.oldestEpoch} {
-		*epoch = int32(r.UpTo(maxRestored))
+		*epoch = int32(r.upTo(maxRestored))
 	}
-	r.Flags(&m.away)
-	for range r.CountOf(1) {
+	m.away = r.Bool()
+	for range r.countOf(1) {
 		m.subscription.Names = append(m.subscription.Names, readText(r))
 	}
 	readTopic := func() Topic {
-		if i := r.UpTo(math.MaxInt32); i < len(topics) {
+		if i := r.upTo(math.MaxInt32); i < len(topics) {
 			return topics[i]
 		}
-		r.Fail("topic index")
+		r.fail("topic index")
 		return Topic{}
 	}
 	const least = 2 // bytes of a topic or a partition
-	for range r.CountOf(least) {
+	for range r.countOf(least) {
 		t := readTopic()
-		t.Partitions = int32(r.UpTo(maxPartitionIndex))
+		t.Partitions = int32(r.upTo(maxPartitionIndex))
 		m.topics = append(m.topics, t)
 	}
 	m.resolved = m.topics
 	for _, set := range []*[]Partition{&m.target, &m.assigned, &m.revoking} {
-		for range r.CountOf(least) {
-			*set = append(*set, Partition{readTopic().ID, int32(r.UpTo(maxPartitionIndex))})
+		for range r.countOf(least) {
+			*set = append(*set, Partition{readTopic().ID, int32(r.upTo(maxPartitionIndex))})
 		}
 		*set = toSet(*set)
 	}

@@ -4,10 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
-
-	"github.com/trivium-mq/trivium/storage/codec"
 )
 
 // Group metadata is the last stable or empty generation with its assignments, persisted for
@@ -38,27 +35,27 @@ type groupMetadata struct {
 
 // appendMetadata appends the encoding of the current generation.
 func (g *group) appendMetadata(b []byte) []byte {
-	b = codec.AppendUint(append(b, metadataVersion), uint64(g.generation))
-	b = codec.AppendString(b, g.protocolType)
-	b = codec.AppendString(b, g.protocol)
-	b = codec.AppendString(b, g.leader)
-	b = codec.AppendUint(b, uint64(len(g.members)))
+	b = appendUint(append(b, metadataVersion), uint64(g.generation))
+	b = appendBytes(b, g.protocolType)
+	b = appendBytes(b, g.protocol)
+	b = appendBytes(b, g.leader)
+	b = appendUint(b, uint64(len(g.members)))
 	for _, m := range g.members {
 		for _, s := range []string{m.id, m.instance, m.clientID, m.clientHost} {
-			b = codec.AppendString(b, s)
+			b = appendBytes(b, s)
 		}
-		b = codec.AppendUint(b, uint64(m.session.Milliseconds()))
-		b = codec.AppendUint(b, uint64(m.rebalance.Milliseconds()))
+		b = appendUint(b, uint64(m.session.Milliseconds()))
+		b = appendUint(b, uint64(m.rebalance.Milliseconds()))
 		b = appendProtocols(b, m.protocols)
-		b = codec.AppendBytes(b, m.assignment)
+		b = appendBytes(b, m.assignment)
 	}
 	return b
 }
 
 func appendProtocols(b []byte, protocols []Protocol) []byte {
-	b = codec.AppendUint(b, uint64(len(protocols)))
+	b = appendUint(b, uint64(len(protocols)))
 	for _, p := range protocols {
-		b = codec.AppendBytes(codec.AppendString(b, p.Name), p.Metadata)
+		b = appendBytes(appendBytes(b, p.Name), p.Metadata)
 	}
 	return b
 }
@@ -68,22 +65,22 @@ var errBadMetadata = errors.New("coordinator: malformed group metadata")
 
 // decodeMetadata decodes and validates group metadata. The result does not alias b.
 func decodeMetadata(b []byte) (*groupMetadata, error) {
-	r := &codec.Reader{B: b}
-	if v := r.UpTo(math.MaxUint8); v != metadataVersion {
+	r := newReader(b)
+	if v := r.upTo(math.MaxUint8); v != metadataVersion {
 		return nil, fmt.Errorf("%w: unknown version %d", errBadMetadata, v)
 	}
-	m := &groupMetadata{generation: int32(r.UpTo(maxRestored))}
+	m := &groupMetadata{generation: int32(r.upTo(maxRestored))}
 	m.protocolType = readText(r)
 	m.protocol = readText(r)
 	m.leader = readText(r)
 	const least = 8 // bytes of a member
-	for range r.CountOf(least) {
+	for range r.countOf(least) {
 		m.members = append(m.members, readMember(r))
-		if r.Err() != nil {
+		if r.failed() {
 			break
 		}
 	}
-	if err := r.Done(); err != nil {
+	if err := r.done(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadMetadata, err)
 	}
 	return m, m.check()
@@ -142,22 +139,22 @@ func (m *groupMetadata) check() error {
 }
 
 // readText reads a string of at most maxText bytes.
-func readText(r *codec.Reader) string { return string(r.Bytes(r.UpTo(maxText))) }
+func readText(r *reader) string { return string(r.Span(r.upTo(maxText))) }
 
-func readMember(r *codec.Reader) *member {
+func readMember(r *reader) *member {
 	m := &member{id: readText(r), instance: readText(r), clientID: readText(r), clientHost: readText(r), synced: true}
-	m.session = time.Duration(r.UpTo(math.MaxInt32)) * time.Millisecond
-	m.rebalance = time.Duration(r.UpTo(math.MaxInt32)) * time.Millisecond
+	m.session = time.Duration(r.upTo(math.MaxInt32)) * time.Millisecond
+	m.rebalance = time.Duration(r.upTo(math.MaxInt32)) * time.Millisecond
 	m.protocols = readProtocols(r)
-	m.assignment = slices.Clone(r.Prefixed())
+	m.assignment = r.bytes()
 	return m
 }
 
-func readProtocols(r *codec.Reader) (protocols []Protocol) {
+func readProtocols(r *reader) (protocols []Protocol) {
 	const least = 2 // bytes of a protocol
-	for range r.CountOf(least) {
-		p := Protocol{Name: readText(r), Metadata: slices.Clone(r.Prefixed())}
-		if r.Err() != nil {
+	for range r.countOf(least) {
+		p := Protocol{Name: readText(r), Metadata: r.bytes()}
+		if r.failed() {
 			break
 		}
 		protocols = append(protocols, p)

@@ -1,4 +1,4 @@
-package admin
+package definitions
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
@@ -41,13 +42,13 @@ type inVHost[T any] struct {
 // objectKey identifies a queue, an exchange, or a user's permissions.
 type objectKey struct{ vhost, name string }
 
-// importPlan holds the valid objects of a definitions file and the problems with the
+// Plan holds the valid objects of a definitions file and the problems with the
 // others. An object that depends on an invalid one is a problem too, so the plan can be
 // applied as it is. Queues, topics and exchanges that already exist are left out.
-type importPlan struct {
-	progress importProgress
+type Plan struct {
+	by Importer // set by Apply
 
-	s            *Server
+	b            *broker.Broker
 	problems     []Problem
 	problemBytes int // if it exceeds maxProblemBytes, problems is incomplete
 
@@ -67,7 +68,7 @@ type importPlan struct {
 	routes           []inVHost[kernel.TopicRoute]
 	shovels          []inVHost[shovel.Spec]
 	vhostLimits      map[string]kernel.Quotas
-	userQuotas       []quotaDefinition
+	userQuotas       []Quotas
 
 	// Indexes of the planned objects.
 	userNames     map[string]bool
@@ -80,10 +81,10 @@ type importPlan struct {
 	policyTotals  map[string]*topology.PolicyTotals // by virtual host
 }
 
-// plan validates definitions without changing anything.
-func (s *Server) plan(d *definitions) *importPlan {
-	p := &importPlan{
-		s: s, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
+// NewPlan validates a file against the broker's current state, and changes nothing there. It may change d.
+func NewPlan(b *broker.Broker, d *File) *Plan {
+	p := &Plan{
+		b: b, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
 		userNames: map[string]bool{}, roleNames: map[string]bool{}, defaultTypes: map[string]kernel.QueueType{}, destinations: map[objectKey]bool{},
 		queueNames: map[objectKey]bool{}, newQueues: map[string]int64{}, exchangeTypes: map[objectKey]kernel.ExchangeType{},
 	}
@@ -107,7 +108,7 @@ func (s *Server) plan(d *definitions) *importPlan {
 		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}
 	for _, q := range d.Quotas {
-		p.check("quotas", q.VHost, q.scope().String(), p.addQuotas(&q))
+		p.check("quotas", q.VHost, q.Scope().String(), p.addQuotas(&q))
 	}
 	own := map[objectKey]bool{}
 	for _, v := range d.OwnPolicies {
@@ -115,7 +116,7 @@ func (s *Server) plan(d *definitions) *importPlan {
 	}
 	portable := slices.DeleteFunc(d.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
 	for _, v := range slices.Concat(portable, d.OwnPolicies) {
-		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.policyBody))
+		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.PolicySettings))
 	}
 	for _, t := range d.Topics {
 		p.check("topic", t.VHost, t.Name, p.addTopic(&t))
@@ -149,10 +150,12 @@ const (
 	maxProblemBytes = 16 << 20
 	// maxProblemField limits the bytes of each field of a problem.
 	maxProblemField = 1 << 10
+	// problemOverhead is the memory of a problem without its text, in bytes.
+	problemOverhead = 64
 )
 
 // check records err as a problem, unless it is nil.
-func (p *importPlan) check(kind, vhost, name string, err error) {
+func (p *Plan) check(kind, vhost, name string, err error) {
 	if err == nil || p.problemBytes > maxProblemBytes {
 		return
 	}
@@ -160,12 +163,12 @@ func (p *importPlan) check(kind, vhost, name string, err error) {
 	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Detail != "" && (e.Name == name || e.Name == "") {
 		reason = e.Detail
 	}
-	problem := Problem{clip(kind, maxProblemField), clip(vhost, maxProblemField), clip(name, maxProblemField), clip(reason, maxProblemField)}
+	problem := Problem{clip(kind), clip(vhost), clip(name), clip(reason)}
 	p.problems = append(p.problems, problem)
-	p.problemBytes += valueBytes + len(problem.Kind) + len(problem.VHost) + len(problem.Name) + len(problem.Reason)
+	p.problemBytes += problemOverhead + len(problem.Kind) + len(problem.VHost) + len(problem.Name) + len(problem.Reason)
 }
 
-func (p *importPlan) addUser(u *userImport) error {
+func (p *Plan) addUser(u *userImport) error {
 	switch {
 	case u.Password != nil || u.Hash != nil && *u.Hash != "":
 	case u.Bcrypt != "":
@@ -173,7 +176,7 @@ func (p *importPlan) addUser(u *userImport) error {
 	case u.Mosquitto != "":
 		u.Hash, u.Algorithm = &u.Mosquitto, string(auth.HashMosquitto)
 	}
-	spec, err := u.spec(u.Name)
+	spec, err := u.Spec(u.Name)
 	if err == nil {
 		err = cmp.Or(spec.Check(), p.needRoles(spec.Roles), kernel.Quotas(u.Limits).Check(kernel.UserQuotas))
 	}
@@ -186,9 +189,9 @@ func (p *importPlan) addUser(u *userImport) error {
 	return nil
 }
 
-func (p *importPlan) addVHost(v *vhostImport) error {
-	old, _ := p.s.topology.Tenant(v.Name)
-	body := v.vhostBody
+func (p *Plan) addVHost(v *vhostImport) error {
+	old, _ := p.b.Topology.Tenant(v.Name)
+	body := v.VHostSettings
 	body.Description = cmp.Or(body.Description, v.Metadata.Description, old.Description)
 	if body.DefaultType == "" || body.DefaultType == undefined {
 		body.DefaultType = v.Metadata.DefaultType
@@ -198,7 +201,7 @@ func (p *importPlan) addVHost(v *vhostImport) error {
 			body.Tags = tags
 		}
 	}
-	t, err := body.tenant(p.s, v.Name)
+	t, err := body.Tenant(p.b.Topology, v.Name)
 	if err == nil {
 		err = p.addVHostLimits(v.Name, v.Limits)
 	}
@@ -209,7 +212,7 @@ func (p *importPlan) addVHost(v *vhostImport) error {
 	return nil
 }
 
-func (p *importPlan) addVHostLimits(vhost string, l limitsTable) error {
+func (p *Plan) addVHostLimits(vhost string, l Limits) error {
 	err := kernel.Quotas(l).Check(kernel.TenantQuotas)
 	if err == nil && len(l) > 0 {
 		p.vhostLimits[vhost] = p.vhostLimits[vhost].With(kernel.Quotas(l))
@@ -218,8 +221,8 @@ func (p *importPlan) addVHostLimits(vhost string, l limitsTable) error {
 }
 
 // needVHost checks that a virtual host will exist.
-func (p *importPlan) needVHost(name string) error {
-	if _, planned := p.defaultTypes[name]; planned || p.s.topology.HasTenant(name) {
+func (p *Plan) needVHost(name string) error {
+	if _, planned := p.defaultTypes[name]; planned || p.b.Topology.HasTenant(name) {
 		return nil
 	}
 	if name == "" {
@@ -229,8 +232,8 @@ func (p *importPlan) needVHost(name string) error {
 }
 
 // checkGrant checks a permission or a topic permission.
-func (p *importPlan) checkGrant(user, vhost string, patterns ...string) error {
-	if _, err := p.s.broker.User(user); err != nil && !p.userNames[user] {
+func (p *Plan) checkGrant(user, vhost string, patterns ...string) error {
+	if _, err := p.b.User(user); err != nil && !p.userNames[user] {
 		return fmt.Errorf("no user '%s'", user)
 	}
 	return cmp.Or(p.needVHost(vhost), users.CheckPatterns(patterns...))
@@ -238,7 +241,7 @@ func (p *importPlan) checkGrant(user, vhost string, patterns ...string) error {
 
 // addPermissions plans permissions and topic permissions. A topic permission restricts a
 // permission, so skipping only the former would widen the user's access.
-func (p *importPlan) addPermissions(d *definitions) {
+func (p *Plan) addPermissions(d *File) {
 	unrestricted := map[objectKey]error{}
 	for _, v := range d.TopicPermissions {
 		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Write, v.Read), kernel.CheckName("exchange", v.Exchange))
@@ -258,18 +261,18 @@ func (p *importPlan) addPermissions(d *definitions) {
 	}
 }
 
-func (p *importPlan) addParameter(v *parameterImport) error {
+func (p *Plan) addParameter(v *parameterImport) error {
 	switch v.Component {
-	case operatorPolicies:
-		var body policyBody
-		if err := decode(v.Value, &body); err != nil {
+	case ComponentOperatorPolicy:
+		var body PolicySettings
+		if err := Decode(v.Value, &body); err != nil {
 			return err
 		}
 		return p.addPolicy(v.VHost, true, v.Name, body)
-	case shovelComponent:
+	case ComponentShovel:
 		return p.addShovel(v)
-	case vhostLimits:
-		var l limitsTable
+	case ComponentVHostLimits:
+		var l Limits
 		if err := cmp.Or(p.needVHost(v.VHost), l.UnmarshalJSON(v.Value)); err != nil {
 			return err
 		}
@@ -279,7 +282,7 @@ func (p *importPlan) addParameter(v *parameterImport) error {
 }
 
 // addPolicy plans a policy without its invalid keys, each of which is a problem of its own.
-func (p *importPlan) addPolicy(vhost string, operator bool, name string, body policyBody) error {
+func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySettings) error {
 	if err := p.needVHost(vhost); err != nil {
 		return err
 	}
@@ -287,7 +290,8 @@ func (p *importPlan) addPolicy(vhost string, operator bool, name string, body po
 		valid := fieldtable.Object{}
 		for _, key := range slices.Sorted(maps.Keys(*body.Definition)) {
 			value := (*body.Definition)[key]
-			_, err := p.s.policy(vhost, operator, "probe", &policyBody{Pattern: new(string), Definition: &fieldtable.Object{key: value}})
+			probe := PolicySettings{Pattern: new(string), Definition: &fieldtable.Object{key: value}}
+			_, err := probe.Policy(vhost, operator, "probe")
 			if err == nil {
 				valid[key] = value
 			} else {
@@ -300,12 +304,12 @@ func (p *importPlan) addPolicy(vhost string, operator bool, name string, body po
 			return nil
 		}
 	}
-	policy, err := p.s.policy(vhost, operator, name, &body)
+	policy, err := body.Policy(vhost, operator, name)
 	if err != nil {
 		return errors.New(strings.Join(strings.Fields(err.Error()), " "))
 	}
 	if p.policyTotals[vhost] == nil {
-		p.policyTotals[vhost] = p.s.topology.PolicyTotals(vhost)
+		p.policyTotals[vhost] = p.b.Topology.PolicyTotals(vhost)
 	}
 	if err := p.policyTotals[vhost].Put(&policy); err != nil {
 		return err
@@ -315,23 +319,23 @@ func (p *importPlan) addPolicy(vhost string, operator bool, name string, body po
 }
 
 // hasDestination reports whether a queue or topic will exist.
-func (p *importPlan) hasDestination(vhost, name string) bool {
+func (p *Plan) hasDestination(vhost, name string) bool {
 	if p.destinations[objectKey{vhost, name}] {
 		return true
 	}
-	_, ok := p.s.status.Topic(vhost, kernel.Plain, name)
+	_, ok := p.b.Status.Topic(vhost, kernel.Plain, name)
 	return ok
 }
 
 // addDestination counts a queue or topic against the virtual host's current limit. A limit
 // in the file is set after the queues are created.
-func (p *importPlan) addDestination(vhost, name string) error {
+func (p *Plan) addDestination(vhost, name string) error {
 	if isShare(name) || p.hasDestination(vhost, name) {
 		return nil
 	}
-	t, _ := p.s.topology.Tenant(vhost)
+	t, _ := p.b.Topology.Tenant(vhost)
 	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
-	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.s.topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
+	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.b.Topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
 		return fmt.Errorf("the vhost limit %s (%d) is reached", kernel.QuotaQueues, limit)
 	}
 	p.newQueues[vhost]++
@@ -339,7 +343,7 @@ func (p *importPlan) addDestination(vhost, name string) error {
 	return nil
 }
 
-func (p *importPlan) addTopic(t *topicDefinition) error {
+func (p *Plan) addTopic(t *Topic) error {
 	if err := p.needVHost(t.VHost); err != nil || p.hasDestination(t.VHost, t.Name) {
 		return err
 	}
@@ -354,8 +358,8 @@ func (p *importPlan) addTopic(t *topicDefinition) error {
 }
 
 // spec converts and validates a topic.
-func (t *topicDefinition) spec() (topology.TopicSpec, error) {
-	spec := topology.TopicSpec{Name: t.Name, Partitions: partitions(cmp.Or(t.Partitions, 1)), Retention: kernel.RetainWeek}
+func (t *Topic) spec() (topology.TopicSpec, error) {
+	spec := topology.TopicSpec{Name: t.Name, Partitions: cmp.Or(t.Partitions, 1).Int32(), Retention: kernel.RetainWeek}
 	if t.Retention != nil {
 		spec.Retention = kernel.RetainMillis(*t.Retention)
 	}
@@ -381,22 +385,22 @@ func (t *topicDefinition) spec() (topology.TopicSpec, error) {
 // broker. No client can declare that name again, so an import ignores the queue.
 func serverNamed(queue string) bool { return strings.HasPrefix(queue, kernel.GeneratedPrefix) }
 
-func (p *importPlan) addQueue(q *queueImport) error {
+func (p *Plan) addQueue(q *queueImport) error {
 	key := objectKey{q.VHost, q.Name}
 	if err := p.needVHost(q.VHost); err != nil || serverNamed(q.Name) || p.queueNames[key] {
 		return err
 	}
-	if old, ok := p.s.status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
+	if old, ok := p.b.Status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
 		return nil
 	}
 	defaultType, planned := p.defaultTypes[q.VHost]
 	if !planned {
-		defaultType = p.s.topology.DefaultQueueType(q.VHost, q.Name)
+		defaultType = p.b.Topology.DefaultQueueType(q.VHost, q.Name)
 	}
 	if named, ok := kernel.ParseQueueType(q.Type); ok {
 		defaultType = named
 	}
-	spec, err := newQueue(q.Name, &q.queueBody)
+	spec, err := q.Spec(q.Name)
 	if err == nil {
 		err = spec.Resolve(q.VHost, defaultType)
 	}
@@ -421,24 +425,24 @@ func checkQueueName(vhost, name string) error {
 }
 
 // routingType returns how an exchange routes, if it will exist.
-func (p *importPlan) routingType(vhost, name string) (kernel.ExchangeType, bool) {
+func (p *Plan) routingType(vhost, name string) (kernel.ExchangeType, bool) {
 	if kind, ok := p.exchangeTypes[objectKey{vhost, name}]; ok {
 		return kind, true
 	}
-	if x, ok := p.s.status.Exchange(vhost, name); ok {
+	if x, ok := p.b.Status.Exchange(vhost, name); ok {
 		return x.RoutingType(), true
 	}
 	return topology.PredeclaredExchange(name)
 }
 
-func (p *importPlan) addExchange(v *exchangeImport) error {
+func (p *Plan) addExchange(v *exchangeImport) error {
 	if err := p.needVHost(v.VHost); err != nil {
 		return err
 	}
 	if _, exists := p.routingType(v.VHost, v.Name); exists {
 		return nil
 	}
-	x, err := p.s.newExchange(v.Name, &v.exchangeBody)
+	x, err := v.Exchange(v.Name)
 	if err == nil {
 		err = topology.CheckExchange(&x)
 	}
@@ -449,7 +453,7 @@ func (p *importPlan) addExchange(v *exchangeImport) error {
 	return err
 }
 
-func (p *importPlan) addBinding(v *bindingImport) error {
+func (p *Plan) addBinding(v *bindingImport) error {
 	if err := p.needVHost(v.VHost); err != nil || v.Type == "queue" && serverNamed(v.Destination) {
 		return err
 	}
@@ -477,4 +481,13 @@ func (p *importPlan) addBinding(v *bindingImport) error {
 	}
 	p.bindings = append(p.bindings, inVHost[kernel.Binding]{v.VHost, b})
 	return nil
+}
+
+func isShare(name string) bool { return strings.HasPrefix(name, "$share/") }
+
+func clip(field string) string {
+	if len(field) <= maxProblemField {
+		return field
+	}
+	return field[:maxProblemField] + "..."
 }

@@ -1,48 +1,48 @@
-package admin
+// Package definitions imports definitions files, in RabbitMQ's format with Trivium's extensions. A
+// [Plan] validates a whole [File] before anything is written. The package also has the JSON forms of
+// the objects in a file, which the HTTP API shares.
+//
+// It is in this layer because a file also defines shovels and quotas.
+package definitions
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"maps"
-	"mime"
-	"mime/multipart"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
-// definitions is a definitions file exported by Trivium or RabbitMQ, for the whole broker
+// File is a definitions file exported by Trivium or RabbitMQ, for the whole broker
 // or for one virtual host.
-type definitions struct {
-	Users            []userImport          `json:"users"`
-	VHosts           []vhostImport         `json:"vhosts"`
-	Permissions      []permissionInfo      `json:"permissions"`
-	TopicPermissions []topicPermissionInfo `json:"topic_permissions"`
-	Policies         []policyImport        `json:"policies"`
-	Parameters       []parameterImport     `json:"parameters"`
-	Globals          []globalParameter     `json:"global_parameters"`
-	Queues           []queueImport         `json:"queues"`
-	Exchanges        []exchangeImport      `json:"exchanges"`
-	Bindings         []bindingImport       `json:"bindings"`
+type File struct {
+	Users            []userImport      `json:"users"`
+	VHosts           []vhostImport     `json:"vhosts"`
+	Permissions      []Permission      `json:"permissions"`
+	TopicPermissions []TopicPermission `json:"topic_permissions"`
+	Policies         []policyImport    `json:"policies"`
+	Parameters       []parameterImport `json:"parameters"`
+	Globals          []GlobalParameter `json:"global_parameters"`
+	Queues           []queueImport     `json:"queues"`
+	Exchanges        []exchangeImport  `json:"exchanges"`
+	Bindings         []bindingImport   `json:"bindings"`
 
 	// Only the export of one virtual host has these.
-	Metadata vhostBody   `json:"metadata"`
-	Limits   limitsTable `json:"limits"`
+	Metadata VHostSettings `json:"metadata"`
+	Limits   Limits        `json:"limits"`
 
 	// Trivium's own sections, which RabbitMQ ignores.
-	Topics        []topicDefinition `json:"topics"`
-	TopicBindings []bindingImport   `json:"topic_bindings"`
-	Routes        []routeDefinition `json:"routes"`
-	OwnPolicies   []policyImport    `json:"trivium_policies"` // replace Policies of the same name
+	Topics        []Topic         `json:"topics"`
+	TopicBindings []bindingImport `json:"topic_bindings"`
+	Routes        []Route         `json:"routes"`
+	OwnPolicies   []policyImport  `json:"trivium_policies"` // replace Policies of the same name
 
-	ExchangeLogs []exchangeLogDefinition `json:"exchange_logs"`
-	Roles        []roleInfo              `json:"roles"`
-	Revoked      []revocationDefinition  `json:"revoked_identities"`
-	Quotas       []quotaDefinition       `json:"quotas"`
+	ExchangeLogs []ExchangeLog `json:"exchange_logs"`
+	Roles        []Role        `json:"roles"`
+	Revoked      []Revocation  `json:"revoked_identities"`
+	Quotas       []Quotas      `json:"quotas"`
 
 	unknown []string // other sections, sorted
 }
@@ -64,29 +64,29 @@ type ignored struct{}
 func (*ignored) UnmarshalJSON([]byte) error { return nil }
 
 // UnmarshalJSON implements json.Unmarshaler. It records unknown sections.
-func (d *definitions) UnmarshalJSON(b []byte) error {
+func (d *File) UnmarshalJSON(b []byte) error {
 	var members map[string]ignored
 	if err := json.Unmarshal(b, &members); err != nil {
 		return err
 	}
 	d.unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(name string) bool { return slices.Contains(sections, name) })
-	type plain definitions
+	type plain File
 	return json.Unmarshal(b, (*plain)(d))
 }
 
 type userImport struct {
 	Name string `json:"name"`
-	userBody
-	Bcrypt    string      `json:"bcrypt_hash"` // see userDefinition
-	Mosquitto string      `json:"mosquitto_hash"`
-	Limits    limitsTable `json:"limits"`
+	UserSettings
+	Bcrypt    string `json:"bcrypt_hash"` // exports have these in place of a password_hash that RabbitMQ could not read
+	Mosquitto string `json:"mosquitto_hash"`
+	Limits    Limits `json:"limits"`
 }
 
 type vhostImport struct {
 	Name string `json:"name"`
-	vhostBody
-	Metadata vhostBody   `json:"metadata"`
-	Limits   limitsTable `json:"limits"`
+	VHostSettings
+	Metadata VHostSettings `json:"metadata"`
+	Limits   Limits        `json:"limits"`
 }
 
 type queueImport struct {
@@ -94,13 +94,13 @@ type queueImport struct {
 	VHost  string `json:"vhost"`
 	Type   string `json:"type"` // exports of rabbitmqctl have it instead of x-queue-type
 	Paused bool   `json:"paused"`
-	queueBody
+	QueueSettings
 }
 
 type exchangeImport struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost"`
-	exchangeBody
+	ExchangeSettings
 }
 
 type bindingImport struct {
@@ -115,7 +115,7 @@ type bindingImport struct {
 type policyImport struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost"`
-	policyBody
+	PolicySettings
 }
 
 // parameterImport is a runtime parameter. The form of Value depends on Component.
@@ -124,34 +124,34 @@ type parameterImport struct {
 	VHost     string          `json:"vhost"`
 	Component string          `json:"component"`
 	Value     json.RawMessage `json:"value"`
-	// Only shovels have these; see shovelParameter.
-	User    string   `json:"user"`
-	Stopped flexBool `json:"stopped"`
+	// Only shovels have these; see ShovelParameter.
+	User    string `json:"user"`
+	Stopped Bool   `json:"stopped"`
 }
 
 // The parameter components that are not RabbitMQ plugins.
 const (
-	operatorPolicies = "operator_policy"
-	vhostLimits      = "vhost-limits"
+	ComponentOperatorPolicy = "operator_policy"
+	ComponentVHostLimits    = "vhost-limits"
 )
 
-// topicDefinition is a Kafka topic.
-type topicDefinition struct {
-	Name           string  `json:"name"`
-	VHost          string  `json:"vhost,omitempty"`
-	Partitions     flexInt `json:"partitions"`
-	Retention      *int64  `json:"retention_ms"` // as in topicInfo
-	RetentionBytes int64   `json:"retention_bytes,omitempty"`
+// Topic is a Kafka topic.
+type Topic struct {
+	Name           string `json:"name"`
+	VHost          string `json:"vhost,omitempty"`
+	Partitions     Int    `json:"partitions"`
+	Retention      *int64 `json:"retention_ms"` // as in topicInfo
+	RetentionBytes int64  `json:"retention_bytes,omitempty"`
 	// Config holds the topic settings that were set explicitly, by their Kafka names.
 	Config kernel.TopicConfig `json:"config,omitempty"`
 }
 
-// limitsTable holds the limits of a user or a virtual host.
-type limitsTable kernel.Quotas
+// Limits holds the limits of a user or a virtual host.
+type Limits kernel.Quotas
 
 // UnmarshalJSON implements json.Unmarshaler. It accepts an empty array, which is how
 // RabbitMQ encodes an empty table.
-func (l *limitsTable) UnmarshalJSON(b []byte) error {
+func (l *Limits) UnmarshalJSON(b []byte) error {
 	var list []ignored
 	if json.Unmarshal(b, &list) == nil && len(list) == 0 {
 		return nil
@@ -162,9 +162,9 @@ func (l *limitsTable) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// restrictTo moves all objects to an existing virtual host and drops those that are not
+// RestrictTo moves all objects to an existing virtual host and drops those that are not
 // specific to one. The virtual host takes the file's limits and default queue type.
-func (d *definitions) restrictTo(t *kernel.Tenant) {
+func (d *File) RestrictTo(t *kernel.Tenant) {
 	d.restrictQuotas(t.Name)
 	d.Users = nil
 	d.Roles = nil
@@ -173,7 +173,7 @@ func (d *definitions) restrictTo(t *kernel.Tenant) {
 	d.TopicPermissions = nil
 	d.Globals = nil
 	d.VHosts = []vhostImport{{
-		Name: t.Name, Limits: d.Limits, vhostBody: vhostBody{Description: t.Description, Tags: t.Tags, DefaultType: d.Metadata.DefaultType},
+		Name: t.Name, Limits: d.Limits, VHostSettings: VHostSettings{Description: t.Description, Tags: t.Tags, DefaultType: d.Metadata.DefaultType},
 	}}
 	for i := range d.Queues {
 		d.Queues[i].VHost = t.Name
@@ -205,28 +205,17 @@ func (d *definitions) restrictTo(t *kernel.Tenant) {
 	}
 }
 
-// uploadedFile returns the field "file" of a multipart form, which is how RabbitMQ's
-// console and `curl -F` send definitions. It returns any other body unchanged.
-func uploadedFile(contentType string, body []byte) ([]byte, error) {
-	kind, params, _ := mime.ParseMediaType(contentType)
-	if kind != "multipart/form-data" {
-		return body, nil
-	}
-	form := multipart.NewReader(bytes.NewReader(body), params["boundary"])
-	for {
-		part, err := form.NextPart()
-		if err == io.EOF {
-			return nil, badRequest("the form has no field 'file'")
-		}
-		if err == nil && part.FormName() != "file" {
-			continue
-		}
-		if err == nil {
-			body, err = io.ReadAll(part)
-		}
-		if err != nil {
-			return nil, badRequest(fmt.Sprintf("invalid multipart form: %v", err))
-		}
-		return body, nil
-	}
+// GlobalParameter is an element of GET /api/global-parameters.
+// GlobalParameter is a runtime parameter of the whole broker.
+type GlobalParameter struct {
+	Name  string `json:"name"`
+	Value any    `json:"value"`
+}
+
+// Parameter is an exported operator policy, or the limits of a virtual host.
+type Parameter struct {
+	VHost     string `json:"vhost,omitempty"`
+	Component string `json:"component"`
+	Name      string `json:"name"`
+	Value     any    `json:"value"`
 }

@@ -1,0 +1,82 @@
+package definitions
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+)
+
+// UserSettings is also the body of PUT /api/users/{name}.
+type UserSettings struct {
+	Password  *string `json:"password"`
+	Hash      *string `json:"password_hash"`
+	Algorithm string  `json:"hashing_algorithm"`
+	Tags      *Tags   `json:"tags"`
+	// Roles, a Trivium extension, stay unchanged if they are omitted.
+	Roles *[]string `json:"roles"`
+	// Keep leaves the password unchanged. It is a Trivium extension.
+	Keep Bool `json:"keep_password"`
+}
+
+// Spec converts the settings of a user.
+func (b *UserSettings) Spec(name string) (users.UserSpec, error) {
+	if b.Tags == nil {
+		return users.UserSpec{}, invalid("tags_not_present")
+	}
+	spec := users.UserSpec{Name: name, Tags: *b.Tags, Roles: b.Roles, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
+	switch {
+	case b.Hash != nil && *b.Hash == "":
+		spec.NoPassword = true
+	case b.Hash != nil:
+		spec.PasswordHash = b.Hash
+	default:
+		spec.Password = b.Password
+	}
+	return spec, nil
+}
+
+// Permission describes a user's permissions in a virtual host.
+type Permission struct {
+	User      string `json:"user"`
+	VHost     string `json:"vhost"`
+	Configure string `json:"configure"`
+	Write     string `json:"write"`
+	Read      string `json:"read"`
+}
+
+// TopicPermission describes the routing keys that a user may use on an exchange.
+type TopicPermission struct {
+	User     string `json:"user"`
+	VHost    string `json:"vhost"`
+	Exchange string `json:"exchange"`
+	Write    string `json:"write"`
+	Read     string `json:"read"`
+}
+
+// undefined is RabbitMQ's value for an unset default queue type.
+const undefined = "undefined"
+
+// VHostSettings is also the body of PUT /api/vhosts/{vhost}.
+type VHostSettings struct {
+	Description string `json:"description"`
+	Tags        Tags   `json:"tags"`
+	Tracing     Bool   `json:"tracing"`
+	DefaultType string `json:"default_queue_type"`
+}
+
+// Tenant converts and validates the body. Without a default queue type, an existing
+// virtual host keeps its own.
+func (b *VHostSettings) Tenant(s *topology.Service, name string) (kernel.Tenant, error) {
+	old, _ := s.Tenant(name)
+	t := kernel.Tenant{Name: name, Description: b.Description, Tags: b.Tags, DefaultQueueType: old.DefaultQueueType}
+	if b.Tracing {
+		return t, invalid("tracing is not supported")
+	}
+	if b.DefaultType != "" && b.DefaultType != undefined {
+		var ok bool
+		if t.DefaultQueueType, ok = kernel.ParseQueueType(b.DefaultType); !ok {
+			return t, invalid("default_queue_type must be classic, quorum or stream")
+		}
+	}
+	return t, kernel.CheckName("tenant", name)
+}

@@ -1,0 +1,328 @@
+package definitions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+)
+
+// Report summarizes a plan.
+type Report struct {
+	Objects  map[string]int `json:"objects"` // by section: how many are, or would be, written
+	Problems []Problem      `json:"problems"`
+}
+
+// ErrInvalid matches the error of Load for a file that must be corrected.
+var ErrInvalid = errors.New("invalid definitions")
+
+// Load imports a whole-broker definitions file on behalf of the configuration. If skipUnsupported is
+// set, it returns what it left out; otherwise any problem is an ErrInvalid and nothing is imported.
+// log may be nil.
+func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, skipUnsupported bool) ([]Problem, error) {
+	var f File
+	if err := Decode(text, &f); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	p := NewPlan(b, &f)
+	if len(p.problems) > 0 && !skipUnsupported || p.Overflowed() {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())
+	}
+	return p.problems, p.Apply(ctx, Importer{Audit: log, Actor: audit.Configuration, Connect: func(vhost string) (*broker.Conn, error) {
+		return b.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Name: "definitions", Request: true})
+	}})
+}
+
+// protocol labels the connections of Load like those of an import through the HTTP API.
+const protocol kernel.Protocol = "http"
+
+// Importer is who applies a plan.
+type Importer struct {
+	Audit *audit.Log // may be nil
+	Actor audit.Actor
+	// Connect opens a connection that skips permission checks.
+	Connect func(vhost string) (*broker.Conn, error)
+	// Progress, which may be nil, is told how many objects have been started, on the goroutine of Apply.
+	Progress func(done, total int64)
+
+	done, total int64
+}
+
+func (by *Importer) step() {
+	by.done++
+	if by.Progress != nil {
+		by.Progress(by.done, by.total)
+	}
+}
+
+// record writes an audit entry.
+func (by *Importer) record(action string, details fields) {
+	by.Audit.Write(audit.Entry{Event: audit.Change, Action: action, By: by.Actor, Details: details})
+}
+
+// Overflowed reports whether the file has too many problems to list. It must then be refused.
+func (p *Plan) Overflowed() bool { return p.problemBytes > maxProblemBytes }
+
+// Report returns what the plan writes, and the problems with the rest.
+func (p *Plan) Report() Report {
+	return Report{Problems: p.problems, Objects: map[string]int{
+		"users": len(p.users), "vhosts": len(p.vhosts), "permissions": len(p.permissions), "topic_permissions": len(p.topicPermissions),
+		"policies": len(p.policies), "topics": len(p.topics), "queues": len(p.queues), "exchanges": len(p.exchanges), "bindings": len(p.bindings),
+		"routes": len(p.routes), "shovels": len(p.shovels), "exchange_logs": len(p.exchangeLogs),
+		"roles": len(p.roles), "revoked_identities": len(p.revoked),
+	}}
+}
+
+// maxListedProblems is how many problems an error message names.
+const maxListedProblems = 20
+
+// Refusal describes the plan's problems as one error.
+func (p *Plan) Refusal() error {
+	var lines []string
+	for _, problem := range p.problems[:min(len(p.problems), maxListedProblems)] {
+		lines = append(lines, fmt.Sprintf("%.500s", problem))
+	}
+	if more := len(p.problems) - len(lines); more > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more", more))
+	}
+	return errors.New(strings.Join(lines, "; "))
+}
+
+// withObject prefixes err with the kind and name of the object that caused it.
+func withObject(kind, name string, err error) error {
+	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Name != name {
+		return kernel.Errorf(e.Code, kind, name, "%s '%s': %s", kind, name, e.Error())
+	}
+	return err
+}
+
+// Apply writes the planned objects in dependency order. After an error some may have been written.
+func (p *Plan) Apply(ctx context.Context, by Importer) error {
+	p.by = by
+	for _, n := range p.Report().Objects {
+		p.by.total += int64(n)
+	}
+	if err := p.applyAccess(ctx); err != nil {
+		return err
+	}
+	if err := p.applyUserQuotas(ctx); err != nil {
+		return err
+	}
+	if err := p.applyPolicies(ctx); err != nil {
+		return err
+	}
+	// The file may have more queues than its own limit allows, so that limit comes last.
+	for vhost, limits := range p.vhostLimits {
+		if _, ok := limits[kernel.QuotaQueues]; ok {
+			if err := p.setLimits(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }); err != nil {
+				return withObject("vhost", vhost, err)
+			}
+		}
+	}
+	err := p.applyTopology(ctx)
+	for vhost, limits := range p.vhostLimits {
+		// Also after a failure or a shutdown, so that the limit does not stay lifted.
+		if failed := p.setLimits(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
+			return withObject("vhost", vhost, failed)
+		}
+	}
+	return err
+}
+
+func (p *Plan) setLimits(ctx context.Context, vhost string, change func(kernel.Quotas) kernel.Quotas) error {
+	return retry(ctx, func() error { return p.b.Topology.SetTenantQuotas(ctx, vhost, change) })
+}
+
+func (p *Plan) applyAccess(ctx context.Context) error {
+	if err := p.applyRoles(ctx); err != nil {
+		return err
+	}
+	node := p.b
+	err := putAll(ctx, p.users, node.PutUsers, func(u *users.UserSpec) {
+		p.by.record("user.set", UserFields(u))
+		p.by.step()
+	})
+	if err != nil {
+		return err
+	}
+	if err := putAll(ctx, p.vhosts, p.b.Topology.PutTenants, func(*kernel.Tenant) { p.by.step() }); err != nil {
+		return err
+	}
+	// Topic permissions precede the permissions that they restrict.
+	err = putAll(ctx, p.topicPermissions, node.PutTopicPermissions, func(v *kernel.TopicPermission) {
+		p.by.record("topic_permission.set", TopicPermissionFields(v))
+		p.by.step()
+	})
+	if err != nil {
+		return err
+	}
+	return putAll(ctx, p.permissions, node.PutPermissions, func(v *kernel.Permission) {
+		p.by.record("permission.set", PermissionFields(v))
+		p.by.step()
+	})
+}
+
+func (p *Plan) applyPolicies(ctx context.Context) error {
+	byVHost := map[string][]kernel.Policy{}
+	for _, policy := range p.policies {
+		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
+	}
+	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
+		put := func(ctx context.Context, list []kernel.Policy) error {
+			return p.b.Topology.PutPolicies(ctx, vhost, list)
+		}
+		err := putAll(ctx, byVHost[vhost], put, func(policy *kernel.Policy) {
+			p.by.record("policy.set", PolicyFields(policy))
+			p.by.step()
+		})
+		if err != nil {
+			return withObject("vhost", vhost, err)
+		}
+	}
+	return nil
+}
+
+const (
+	// importBatch is how many users, virtual hosts, permissions or policies share a commit.
+	importBatch = 1000
+	// importAttempts is how often an import tries a change that times out.
+	importAttempts = 5
+)
+
+// putAll commits objects in batches, and calls done for each object that is committed.
+func putAll[T any](ctx context.Context, objects []T, put func(context.Context, []T) error, done func(*T)) error {
+	for batch := range slices.Chunk(objects, importBatch) {
+		if err := retry(ctx, func() error { return put(ctx, batch) }); err != nil {
+			return err
+		}
+		for i := range batch {
+			done(&batch[i])
+		}
+	}
+	return nil
+}
+
+// retry repeats an idempotent change while the cluster is unavailable or its outcome is unknown.
+func retry(ctx context.Context, change func() error) error {
+	for attempt := 1; ; attempt++ {
+		err := change()
+		if err == nil || attempt == importAttempts || ctx.Err() != nil {
+			return err
+		}
+		if code := kernel.CodeOf(err); code != kernel.CodeUnavailable && code != kernel.CodeUnknown {
+			return err
+		}
+	}
+}
+
+func (p *Plan) applyTopology(ctx context.Context) error {
+	conns := importConns{by: &p.by, open: map[string]*broker.Conn{}}
+	defer conns.close()
+	err := declareAll(ctx, &conns, p.topics, func(c *broker.Conn, t topology.TopicSpec) error {
+		_, err := c.CreateTopic(ctx, t)
+		return withObject("topic", t.Name, err)
+	})
+	// A share group's name resolves differently once its queue exists, so queues go first.
+	for _, shares := range []bool{false, true} {
+		if err == nil {
+			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
+			err = declareAll(ctx, &conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
+				_, err := c.DeclareQueue(ctx, q)
+				return withObject("queue", q.Name, err)
+			})
+		}
+	}
+	if err == nil {
+		err = declareAll(ctx, &conns, p.paused, func(c *broker.Conn, name string) error {
+			return withObject("queue", name, c.PauseQueue(name, true))
+		})
+	}
+	if err == nil {
+		err = declareAll(ctx, &conns, p.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
+			return withObject("exchange", x.Name, c.DeclareExchange(ctx, x))
+		})
+	}
+	if err == nil {
+		err = declareAll(ctx, &conns, p.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
+			_, err := c.PutExchangeLog(l)
+			if err == nil {
+				p.by.record("exchange_log.set", fields{"tenant": c.Tenant().Name(), "name": l.Exchange, "topic": l.Topic.Name, "log_user": l.User})
+			}
+			return withObject("exchange log", l.Exchange, err)
+		})
+	}
+	if err == nil {
+		err = declareAll(ctx, &conns, p.bindings, func(c *broker.Conn, b kernel.Binding) error {
+			return withObject("binding", b.Queue, c.Bind(ctx, b))
+		})
+	}
+	if err == nil {
+		err = declareAll(ctx, &conns, p.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
+			_, err := c.PutRoute(r, false)
+			if err == nil {
+				p.by.record("route.set", RouteFields(&r))
+			}
+			return withObject("route", r.Name, err)
+		})
+	}
+	if err == nil {
+		err = declareAll(ctx, &conns, p.shovels, func(c *broker.Conn, spec shovel.Spec) error {
+			spec.User = cmp.Or(spec.User, c.Identity().User) // the importer, or the operator for the configuration's file
+			_, err := c.Broker().Shovels.Put(ctx, spec, false)
+			if err == nil {
+				p.by.record("shovel.set", ShovelFields(&spec))
+			}
+			return withObject("shovel", spec.Name, err)
+		})
+	}
+	return err
+}
+
+// importConns holds one broker connection per virtual host until the import ends.
+type importConns struct {
+	open map[string]*broker.Conn
+	by   *Importer
+}
+
+func (c *importConns) close() {
+	for _, conn := range c.open {
+		conn.Close()
+	}
+}
+
+// importConcurrency is how many declarations run at once, so that they share commits.
+const importConcurrency = 64
+
+// declareAll calls declare for each object and stops at the first error.
+func declareAll[T any](ctx context.Context, conns *importConns, objects []inVHost[T], declare func(*broker.Conn, T) error) error {
+	g, failed := errgroup.WithContext(context.Background())
+	g.SetLimit(importConcurrency)
+	for _, o := range objects {
+		if failed.Err() != nil {
+			break
+		}
+		conn := conns.open[o.vhost]
+		if conn == nil {
+			var err error
+			if conn, err = conns.by.Connect(o.vhost); err != nil {
+				return errors.Join(err, g.Wait())
+			}
+			conns.open[o.vhost] = conn
+		}
+		g.Go(func() error { return retry(ctx, func() error { return declare(conn, o.object) }) })
+		conns.by.step()
+	}
+	return g.Wait()
+}

@@ -1,0 +1,233 @@
+package definitions
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+)
+
+// ComponentShovel is the component of the runtime parameters that define shovels.
+const ComponentShovel = "shovel"
+
+// shovelAliases maps the old names of RabbitMQ's keys to the current ones.
+var shovelAliases = map[string]string{
+	"prefetch-count": "src-prefetch-count", "delete-after": "src-delete-after", "add-forward-headers": "dest-add-forward-headers",
+	"add-timestamp-header": "dest-add-timestamp-header", "publish-properties": "dest-publish-properties",
+}
+
+// shovelReader reads the value of a shovel parameter. It removes each key that it reads, and keeps
+// the first error, which never quotes a value.
+type shovelReader struct {
+	values map[string]json.RawMessage
+	err    error
+}
+
+func (r *shovelReader) fail(format string, args ...any) {
+	r.err = cmp.Or(r.err, fmt.Errorf(format, args...))
+}
+
+// read decodes a key into to, and reports whether it is present.
+func (r *shovelReader) read(key string, to any) bool {
+	raw, ok := r.values[key]
+	delete(r.values, key)
+	if !ok || string(raw) == "null" {
+		return false
+	}
+	if json.Unmarshal(raw, to) != nil {
+		r.fail("'%s' has a value of the wrong type", key)
+	}
+	return true
+}
+
+func (r *shovelReader) flag(key string, otherwise bool) bool {
+	value := Bool(otherwise)
+	r.read(key, &value)
+	return bool(value)
+}
+
+// object returns a JSON object, or nil if it is absent or empty.
+func (r *shovelReader) object(key string) (json.RawMessage, fieldtable.Object) {
+	raw := r.values[key]
+	var table fieldtable.Object
+	r.read(key, &table)
+	if len(table) == 0 {
+		return nil, nil
+	}
+	return raw, table
+}
+
+// uriList is one URI or a list of them.
+type uriList []string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *uriList) UnmarshalJSON(b []byte) error {
+	var one string
+	if json.Unmarshal(b, &one) == nil {
+		*l = uriList{one}
+		return nil
+	}
+	return json.Unmarshal(b, (*[]string)(l))
+}
+
+// endpoint reads the keys that begin with side, which is "src" or "dest". As in RabbitMQ, a URI
+// without a host means this cluster, and its path is the virtual host.
+func (r *shovelReader) endpoint(side string) (e shovel.Endpoint) {
+	var uris uriList
+	r.read(side+"-uri", &uris)
+	if len(uris) == 0 {
+		r.fail("'%s-uri' is missing", side)
+		return e
+	}
+	u, err := shovel.ParseURI(uris[0])
+	if err != nil {
+		r.fail("'%s-uri': %v", side, err)
+		return e
+	}
+	e.Protocol = shovel.Protocol(strings.TrimSuffix(u.Scheme, "s"))
+	if e.Protocol == "amqp" {
+		e.Protocol = shovel.AMQP
+	}
+	var protocol shovel.Protocol
+	r.read(side+"-protocol", &protocol)
+	if protocol != "" && protocol != "local" && protocol != e.Protocol {
+		r.fail("'%s-protocol' must be amqp091, local, mqtt or kafka, and agree with the scheme of the URI", side)
+	}
+	if u.Host == "" || protocol == "local" {
+		e.Tenant = cmp.Or(strings.TrimPrefix(u.Path, "/"), kernel.DefaultTenant)
+	} else {
+		e.URIs = uris
+	}
+	r.read(side+"-queue", &e.Queue)
+	r.read(side+"-exchange", &e.Exchange)
+	r.read(side+"-exchange-key", &e.Key)
+	r.read(side+"-topic", &e.Topic)
+	r.read(side+"-topic-prefix", &e.Prefix)
+	e.Predeclared = r.flag(side+"-predeclared", false)
+	e.QueueArguments, _ = r.object(side + "-queue-args")
+	return e
+}
+
+// end reads src-delete-after.
+func (r *shovelReader) end(spec *shovel.Spec) {
+	var raw json.RawMessage
+	if !r.read("src-delete-after", &raw) || string(raw) == `"never"` {
+		return
+	}
+	spec.DeleteWhenDone = true
+	var count Int
+	switch {
+	case count.UnmarshalJSON(raw) == nil:
+		spec.Until, spec.Count = shovel.Counted, int64(count)
+	case json.Unmarshal(raw, &spec.Until) != nil || spec.Until != shovel.QueueLength && spec.Until != shovel.Empty:
+		r.fail("'src-delete-after' must be never, queue-length, empty or a number")
+	}
+}
+
+// publishProperties are the keys of dest-publish-properties.
+var publishProperties = []string{
+	"content_type", "content_encoding", "delivery_mode", "priority", "correlation_id", "reply_to", "expiration", "message_id", "timestamp",
+	"type", "user_id", "app_id",
+}
+
+// ParseShovel converts the value of a shovel parameter. The result has no user.
+func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error) {
+	spec := shovel.Spec{Tenant: vhost, Name: name}
+	var given map[string]json.RawMessage
+	if json.Unmarshal(value, &given) != nil || given == nil {
+		return spec, errors.New("the value must be an object")
+	}
+	r := &shovelReader{values: map[string]json.RawMessage{}}
+	for key, raw := range given {
+		r.values[cmp.Or(shovelAliases[key], key)] = raw
+	}
+	spec.Source, spec.Target = r.endpoint("src"), r.endpoint("dest")
+	r.end(&spec)
+	var arguments, properties fieldtable.Object
+	spec.Source.ConsumerArguments, arguments = r.object("src-consumer-args")
+	_, spec.Source.Stream = arguments["x-stream-offset"]
+	spec.Properties, properties = r.object("dest-publish-properties")
+	for key, v := range properties {
+		if _, _, err := amqpmessage.FromJSON("", "", fields{key: v}, nil, fmt.Sprint(v)); err != nil || !slices.Contains(publishProperties, key) {
+			r.fail("'dest-publish-properties' has an unknown or invalid property '%.64s'", key)
+		}
+	}
+	var prefetch, delay Int
+	r.read("src-prefetch-count", &prefetch)
+	r.read("reconnect-delay", &delay)
+	spec.Prefetch, spec.MaxBackoff = int(prefetch), time.Duration(min(delay, 86400))*time.Second
+	spec.ForwardHeaders = r.flag("dest-add-forward-headers", false)
+	spec.TimestampHeader = r.flag("dest-add-timestamp-header", false)
+	spec.KeepAddress = r.flag("dest-keep-address", false)
+	spec.WaitForRoom = r.flag("dest-wait-for-room", false)
+	spec.PreventLoops = r.flag("prevent-loops", true)
+	var mode string
+	if r.read("ack-mode", &mode) && !slices.Contains([]string{"on-confirm", "on-publish", "no-ack"}, mode) { // all wait for the confirm
+		r.fail("'ack-mode' must be on-confirm, on-publish or no-ack")
+	}
+	r.read("src-consumer-name", new(string))
+	if len(r.values) > 0 {
+		r.fail("unknown key '%.64s'", slices.Min(slices.Collect(maps.Keys(r.values))))
+	}
+	if r.err != nil {
+		return spec, r.err
+	}
+	spec.Parameters = withoutSecrets(given)
+	return spec, spec.Check()
+}
+
+// withoutSecrets encodes a valid parameter value with its URIs redacted.
+func withoutSecrets(value map[string]json.RawMessage) json.RawMessage {
+	for _, key := range []string{"src-uri", "dest-uri"} {
+		var uris uriList
+		_ = json.Unmarshal(value[key], &uris) // it has been read before
+		for i := range uris {
+			uris[i] = shovel.Redact(uris[i])
+		}
+		var redacted any = uris
+		if value[key][0] == '"' {
+			redacted = uris[0]
+		}
+		value[key], _ = json.Marshal(redacted) // strings only
+	}
+	encoded, _ := json.Marshal(value) // valid JSON only
+	return encoded
+}
+
+// ShovelParameter is a shovel in /api/parameters and in definitions files. RabbitMQ ignores the
+// last two fields.
+type ShovelParameter struct {
+	Parameter
+	User    string `json:"user,omitempty"`
+	Stopped bool   `json:"stopped,omitempty"`
+}
+
+// DescribeShovel returns the parameter that defines a shovel, with vhost in place of its tenant.
+func DescribeShovel(spec *shovel.Spec, vhost string) ShovelParameter {
+	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.User, spec.Stopped}
+}
+
+// addShovel plans a shovel of a definitions file.
+func (p *Plan) addShovel(v *parameterImport) error {
+	spec, err := ParseShovel(v.VHost, v.Name, v.Value)
+	if err = cmp.Or(p.needVHost(v.VHost), err); err != nil {
+		return err
+	}
+	if v.User != "" {
+		if err := p.checkGrant(v.User, v.VHost); err != nil {
+			return err
+		}
+	}
+	spec.User, spec.Stopped = v.User, bool(v.Stopped)
+	p.shovels = append(p.shovels, inVHost[shovel.Spec]{v.VHost, spec})
+	return nil
+}
