@@ -48,7 +48,7 @@ func (c *Conn) AdmitChannel(ctx context.Context) error {
 
 // Throttle returns a throttle for the connection's publishes. The adapter must pass each of them
 // through it, and cancel it when the connection ends.
-func (c *Conn) Throttle() quota.Throttle { return c.b.Quotas.Throttle(c.Identity()) }
+func (c *Conn) Throttle() quota.Throttle { return c.b.Quotas.Throttle(c.Client) }
 
 // countUsage implements quota.Config.Count.
 func (b *Broker) countUsage(of quota.Subject) map[string]int64 {

@@ -220,18 +220,18 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	}
 	s := e.c.s
 	e.policies(vhosts, tag)
-	queues, topics := map[objectKey]bool{}, map[objectKey]bool{}
+	queues, topics := map[destinationKey]bool{}, map[destinationKey]bool{}
 	e.array("topics", func(add func(any)) {
 		for _, t := range s.status.Topics(func(t *kernel.Topic) bool { return t.Log && slices.Contains(vhosts, t.Tenant) }) {
-			topics[objectKey{t.Tenant, t.Name}] = true
+			topics[destinationKey{t.Tenant, t.Name}] = true
 			add(exportTopic(t.Topic, tag(t.Tenant)))
 		}
 	})
 	e.array("queues", func(add func(any)) {
 		for _, q := range s.status.Queues(vhosts...) {
-			if d := q.Queue(); d != nil && !d.Exclusive && !serverNamed(q.Name) {
+			if d := q.Queue(); d != nil && !d.Exclusive && !definitions.ServerNamed(q.Name) {
 				info := s.defineQueue(&q)
-				queues[objectKey{info.VHost, info.Name}] = true
+				queues[destinationKey{info.VHost, info.Name}] = true
 				info.Arguments["x-queue-type"] = info.Type // independent of the default queue type
 				add(queueDefinition{info.Name, tag(info.VHost), info.Durable, info.AutoDelete, info.Arguments, q.Spec.Paused})
 			}
@@ -254,7 +254,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 				for _, b := range e.c.bindingsFrom(vhost, x.Name) {
 					info := s.bindingInfo(&b)
 					d := bindingDefinition{b.Exchange, tag(vhost), b.Queue, info.DestinationType, b.Key, info.Arguments}
-					if to := (objectKey{vhost, b.Queue}); b.ToExchange || queues[to] {
+					if to := (destinationKey{vhost, b.Queue}); b.ToExchange || queues[to] {
 						add(d)
 					} else if topics[to] && b.Exchange != kernel.ExchangeDefault {
 						topicBindings = append(topicBindings, d)
@@ -278,7 +278,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 
 func exportTopic(t *kernel.Topic, vhost string) definitions.Topic {
 	retention := retentionMillis(t.Retention)
-	return definitions.Topic{t.Name, vhost, definitions.Int(t.Partitions), &retention, t.Retention.Bytes, t.Config}
+	return definitions.Topic{Name: t.Name, VHost: vhost, Partitions: definitions.Int(t.Partitions), Retention: &retention, RetentionBytes: t.Retention.Bytes, Config: t.Config}
 }
 
 // ownPolicyKeys are the policy keys that RabbitMQ rejects.
@@ -300,7 +300,7 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 		info.VHost = tag(p.Tenant)
 		if p.Operator {
 			value := fields{"pattern": info.Pattern, "apply-to": info.ApplyTo, "definition": info.Definition, "priority": info.Priority}
-			parameters = append(parameters, definitions.Parameter{info.VHost, definitions.ComponentOperatorPolicy, p.Name, value})
+			parameters = append(parameters, definitions.Parameter{VHost: info.VHost, Component: definitions.ComponentOperatorPolicy, Name: p.Name, Value: value})
 			continue
 		}
 		reduced := info
@@ -318,7 +318,7 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	for _, vhost := range vhosts {
 		t, _ := s.topology.Tenant(vhost)
 		if limits, _ := splitQuotas(t.Quotas); len(limits) > 0 {
-			parameters = append(parameters, definitions.Parameter{tag(vhost), definitions.ComponentVHostLimits, "limits", limits})
+			parameters = append(parameters, definitions.Parameter{VHost: tag(vhost), Component: definitions.ComponentVHostLimits, Name: "limits", Value: limits})
 		}
 	}
 	for _, spec := range s.definedShovels(vhosts...) {
@@ -361,8 +361,11 @@ func (s *Server) exportQuotas(vhost string) []definitions.Quotas {
 			scope.Tenant = ""
 		}
 		if len(q) > 0 {
-			list = append(list, definitions.Quotas{definitions.DescribeScope(scope), definitions.Limits(q)})
+			list = append(list, definitions.Quotas{QuotaScope: definitions.DescribeScope(scope), Limits: definitions.Limits(q)})
 		}
 	})
 	return list
 }
+
+// destinationKey identifies a queue or topic.
+type destinationKey struct{ vhost, name string }

@@ -28,7 +28,7 @@ func (s *Server) exchangeLog(vhost, exchange string) *exchangeLogInfo {
 	if !ok {
 		return nil
 	}
-	info := &exchangeLogInfo{ExchangeLog: definitions.ExchangeLog{l.Exchange, l.Tenant, l.Topic, l.User}, State: "running"}
+	info := &exchangeLogInfo{ExchangeLog: definitions.ExchangeLog{Exchange: l.Exchange, VHost: l.Tenant, Topic: l.Topic, User: l.User}, State: "running"}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions
 		info.Retention = retentionMillis(t.Config.Cleanup(t.Retention))
@@ -115,7 +115,7 @@ func deleteExchangeLog(c *call) error {
 func (e *exporter) exchangeLogs(vhosts []string, tag func(string) string) {
 	e.array("exchange_logs", func(add func(any)) {
 		for _, l := range e.c.s.status.ExchangeLogs(vhosts...) {
-			add(definitions.ExchangeLog{l.Exchange, tag(l.Tenant), l.Topic, l.User})
+			add(definitions.ExchangeLog{Exchange: l.Exchange, VHost: tag(l.Tenant), Topic: l.Topic, User: l.User})
 		}
 	})
 }

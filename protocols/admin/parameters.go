@@ -25,7 +25,7 @@ func unsupported(what string) handler {
 }
 
 func (s *Server) globalParameters() []definitions.GlobalParameter {
-	return []definitions.GlobalParameter{{"cluster_name", s.clusterName()}}
+	return []definitions.GlobalParameter{{Name: "cluster_name", Value: s.clusterName()}}
 }
 
 // listGlobalParameters is GET /api/global-parameters.

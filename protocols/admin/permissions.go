@@ -6,7 +6,7 @@ import (
 )
 
 func describePermission(p *kernel.Permission) any {
-	return definitions.Permission{p.User, p.Tenant, p.Configure, p.Write, p.Read}
+	return definitions.Permission{User: p.User, VHost: p.Tenant, Configure: p.Configure, Write: p.Write, Read: p.Read}
 }
 
 // listPermissions lists the permissions that match want.
@@ -82,7 +82,7 @@ func deletePermission(c *call) error {
 }
 
 func describeTopicPermission(p *kernel.TopicPermission) any {
-	return definitions.TopicPermission{p.User, p.Tenant, p.Exchange, p.Write, p.Read}
+	return definitions.TopicPermission{User: p.User, VHost: p.Tenant, Exchange: p.Exchange, Write: p.Write, Read: p.Read}
 }
 
 // topicPermissions returns the topic permissions that match want.

@@ -42,6 +42,9 @@ func listQuotas(c *call) error {
 	})
 }
 
+// maxAuditedName limits the bytes of a scope in an audit entry, which is made before the scope is checked.
+const maxAuditedName = 1 << 10
+
 // putQuotas is PUT /api/quotas. It sets the given quotas of one scope, and removes those that are null.
 func putQuotas(c *call) error {
 	if err := c.requireRole(roleAdministrator); err != nil {
@@ -68,7 +71,7 @@ func putQuotas(c *call) error {
 	if err := scope.Check(named); err != nil {
 		return err
 	}
-	auditOf(c.r).add(fields{"name": clip(scope.String(), maxProblemField), "limits": body.Limits})
+	auditOf(c.r).add(fields{"name": clip(scope.String(), maxAuditedName), "limits": body.Limits})
 	err := c.s.broker.Quotas.Set(c.r.Context(), scope, func(q kernel.Quotas) kernel.Quotas {
 		q = q.With(named)
 		maps.DeleteFunc(q, func(name string, _ int64) bool {
@@ -93,10 +96,9 @@ func (c *call) awaitTurn(conn *broker.Conn, exchange, key string, size int) erro
 	if !throttle.Limited() {
 		return nil
 	}
-	throttle.SetRefused(!conn.MayPublish(conn.Tenant().Table(), exchange, key))
 	ctx, cancel := context.WithTimeout(c.r.Context(), publishTurnWait)
 	defer cancel()
-	if throttle.Wait(ctx.Done(), 1, size) {
+	if throttle.Wait(ctx.Done(), quota.Publish{To: quota.ToExchange(exchange, key), Messages: 1, Bytes: size}) {
 		return nil
 	}
 	c.w.Header().Set("Retry-After", strconv.Itoa(int(throttle.Backlog()/time.Second)+1))

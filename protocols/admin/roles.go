@@ -58,7 +58,7 @@ func (e *exporter) roles() {
 	})
 	e.array("revoked_identities", func(add func(any)) {
 		for _, r := range e.c.s.broker.RevokedIdentities() {
-			add(definitions.Revocation{r.User})
+			add(definitions.Revocation{Name: r.User})
 		}
 	})
 }

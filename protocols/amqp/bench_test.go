@@ -20,8 +20,6 @@ type nullPublisher struct {
 
 func (p *nullPublisher) Close() {}
 
-func (p *nullPublisher) MayPublish(string, string) bool { return true }
-
 func (p *nullPublisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (int, error) {
 	return p.ToExchange(exchange, key, r, opt, token)
 }

@@ -513,5 +513,3 @@ func (m *fakeConsumer) Leave() {
 }
 
 func (l *fakeClient) Throttle() quota.Throttle { return quota.Throttle{} }
-
-func (p *fakePublisher) MayPublish(string, string) bool { return true }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -27,23 +28,28 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, size int) (admitt
 	if err := c.awaitHeld(0); err != nil { // a transaction follows the held publishes
 		return false, err
 	}
-	if !ch.pub.MayPublish(m.Exchange, m.RoutingKey) {
-		c.throttle.SetRefused(true)
-		if !c.awaitTurn(ch, size) || ch.closing {
-			return false, nil
-		}
-		if err := ch.refuseEarly(m); err != nil {
-			return false, err
-		}
+	if !c.awaitTurn(ch, describePublish(m, size)) || ch.closing {
+		return false, nil
 	}
-	c.throttle.SetRefused(false)
-	return c.awaitTurn(ch, size), nil
+	refusal := c.throttle.Refusal(m.Exchange, m.RoutingKey) // it cannot wait for the body or for tx.commit
+	if refusal == nil {
+		return true, nil
+	}
+	if ch.confirms == nil && ch.tx == nil {
+		source := kernel.DiscardSource{Tenant: c.vhost, Exchange: strings.Clone(m.Exchange), Topic: strings.Clone(m.RoutingKey), Err: refusal}
+		c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, source)
+	}
+	return false, ch.content.abort(asException(c.kernelException(refusal)))
+}
+
+func describePublish(m *wire.BasicPublish, size int) quota.Publish {
+	return quota.Publish{To: quota.ToExchange(m.Exchange, m.RoutingKey), Messages: 1, Bytes: size}
 }
 
 // awaitTurn waits until a publish may proceed. It reports false if the publish must be held instead.
-func (c *conn) awaitTurn(ch *channel, size int) bool {
+func (c *conn) awaitTurn(ch *channel, p quota.Publish) bool {
 	for {
-		pause := c.throttle.Delay(1, size)
+		pause := c.throttle.Delay(p)
 		if pause == 0 {
 			return true
 		}
@@ -51,22 +57,6 @@ func (c *conn) awaitTurn(ch *channel, size int) bool {
 			return false
 		}
 	}
-}
-
-// refuseEarly returns the exception for a publish that lacks a permission, or nil if it has that by
-// now. The tenant has not been charged, so the refusal cannot wait for the body or for tx.commit: the
-// client could gain the permission first, for example with a new token.
-func (ch *channel) refuseEarly(m *wire.BasicPublish) error {
-	c := ch.c
-	to := kernel.Destination{Exchange: strings.Clone(m.Exchange), Key: strings.Clone(m.RoutingKey)}
-	err := c.client.publishers.CheckDestinations([]kernel.Destination{to})
-	if kernel.CodeOf(err) != kernel.CodeAccessRefused {
-		return nil
-	}
-	if ch.confirms == nil && ch.tx == nil {
-		c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Exchange: to.Exchange, Topic: to.Key, Err: err})
-	}
-	return ch.content.abort(asException(c.kernelException(err)))
 }
 
 // sleep stops reading for at most d. It reports false if the connection is ending.
@@ -85,10 +75,7 @@ func (c *conn) sleep(d time.Duration) bool {
 func (c *conn) admitHeld(h *heldPublish) bool {
 	b := &c.blocked
 	if !h.admitted {
-		if c.throttle.Limited() {
-			c.throttle.SetRefused(!h.pub.MayPublish(h.method.Exchange, h.method.RoutingKey))
-		}
-		b.pause = c.throttle.Delay(1, len(h.header)+len(h.body))
+		b.pause = c.throttle.Delay(describePublish(&h.method, len(h.header)+len(h.body)))
 		h.admitted = b.pause == 0
 	}
 	switch {

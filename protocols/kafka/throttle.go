@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
 // Rate quotas follow KIP-219: a Produce response carries the time for which the client should not
@@ -24,13 +24,9 @@ var errOverRate = kernel.Errorf(kernel.CodeLimit, "", "", "the publish rate quot
 
 // awaitTurn applies the rate quotas to a request. It reports false if the request must be refused.
 func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {
-	var permitted, refused produceCost
+	request := make([]quota.Publish, len(req.Topics))
 	for i := range req.Topics {
-		if qt := &req.Topics[i]; c.mayProduce(req.Version, qt) {
-			permitted.add(qt)
-		} else {
-			refused.add(qt)
-		}
+		request[i] = c.describeProduce(req.Version, &req.Topics[i])
 	}
 	ctx := c.drain
 	if req.Acks != 0 {
@@ -38,40 +34,26 @@ func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(req.TimeoutMillis)*time.Millisecond/2)
 		defer cancel()
 	}
-	if refused.topics > 0 {
-		c.throttle.SetRefused(true)
-		if !c.throttle.Wait(ctx.Done(), refused.messages, refused.bytes) {
-			return false
-		}
-		if permitted.topics == 0 {
-			return true
-		}
-	}
-	c.throttle.SetRefused(false)
-	return c.throttle.Wait(ctx.Done(), permitted.messages, permitted.bytes)
+	return c.throttle.Wait(ctx.Done(), request...)
 }
 
-// produceCost is what some topics of a Produce request count towards the rates.
-type produceCost struct{ topics, messages, bytes int }
-
-func (cost *produceCost) add(qt *kmsg.ProduceRequestTopic) {
-	cost.topics++
-	for _, p := range qt.Partitions {
-		records, _ := kernel.BatchPayload(p.Records)
+// describeProduce returns what one topic of a Produce request counts towards the rates.
+func (c *conn) describeProduce(version int16, qt *kmsg.ProduceRequestTopic) quota.Publish {
+	p := quota.Publish{To: quota.ToTopic("")}
+	if version < 13 {
+		if name, ok := topicName(qt.Topic); ok {
+			p.To = quota.ToTopic(name)
+		}
+	} else if t, ok := c.client.topics.TopicByID(qt.TopicID); ok {
+		p.To = quota.ToTopic(t.Name)
+	}
+	for _, part := range qt.Partitions {
+		records, _ := kernel.BatchPayload(part.Records)
 		// The count is not checked yet, and a wrong one must not stop the tenant's other clients.
-		cost.messages += min(max(records, 0), len(p.Records))
-		cost.bytes += len(p.Records)
+		p.Messages += min(max(records, 0), len(part.Records))
+		p.Bytes += len(part.Records)
 	}
-}
-
-// mayProduce reports whether the user may write to a topic of a Produce request. It logs no denial.
-func (c *conn) mayProduce(version int16, qt *kmsg.ProduceRequestTopic) bool {
-	if version >= 13 {
-		t, ok := c.client.topics.TopicByID(qt.TopicID)
-		return ok && c.client.access.May(kernel.Write, topology.KindTopic, t.Name)
-	}
-	name, ok := topicName(qt.Topic)
-	return ok && c.client.access.May(kernel.Write, topology.KindTopic, name)
+	return p
 }
 
 // beginMute returns the throttle time of a request that has been counted.

@@ -185,9 +185,6 @@ func (c *conn) read() error {
 // handle handles one packet after CONNECT.
 func (c *conn) handle(first byte, body []byte) error {
 	if first>>4 == wire.Publish {
-		if err := c.admitPublish(first, body); err != nil {
-			return err
-		}
 		return c.publish(first, body)
 	}
 	if c.legacy {

@@ -192,8 +192,6 @@ func (p *fakePublisher) Drain(context.Context) error { return nil }
 
 func (p *fakePublisher) Trim() bool { return true }
 
-func (p *fakePublisher) MayPublish(string) bool { return true }
-
 func (p *fakePublisher) Publish(number uint16, name string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
 	if number == 0 {
 		return p.publish(name, r, opt, token)

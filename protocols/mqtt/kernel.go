@@ -8,7 +8,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -65,9 +64,6 @@ type sessionState interface {
 type publisher interface {
 	// Publish publishes exactly once under a QoS 2 packet ID, or normally if that is 0.
 	Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (matched int, err error)
-	// MayPublish is publish.Publisher.MayPublishName. For an empty topic it checks only the
-	// permission that all topics need.
-	MayPublish(topic string) bool
 	// Drain is publish.Publisher.Drain.
 	Drain(ctx context.Context) error
 	// Trim releases the memory for publishing, and reports false if publishes still need it.
@@ -128,16 +124,6 @@ func (s *brokerSession) Publish(packetID uint16, topic string, r *kernel.Record,
 		})
 	}
 	return s.publisher.Send(topic, r, opt, token)
-}
-
-func (s *brokerSession) MayPublish(topic string) bool {
-	switch {
-	case topic == "":
-		return s.conn.May(kernel.Write, topology.KindExchange, kernel.ExchangeTopic)
-	case s.publisher == nil:
-		return s.conn.MayPublishName(topic)
-	}
-	return s.publisher.MayPublishName(topic)
 }
 
 func (s *brokerSession) Drain(ctx context.Context) error {

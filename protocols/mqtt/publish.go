@@ -32,6 +32,9 @@ func (c *conn) publish(first byte, body []byte) error {
 	if err != nil {
 		return err
 	}
+	if err := c.admitPublish(topic, len(body)); err != nil {
+		return err
+	}
 	if c.noLocals > 0 {
 		in.add(kernel.HeaderOrigin, bytesOf(c.clientID))
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -13,7 +14,7 @@ import (
 const pingInterval = 500 * time.Millisecond
 
 // admitPublish is awaitTurn for a complete PUBLISH, unless that has had its turn.
-func (c *conn) admitPublish(first byte, body []byte) error {
+func (c *conn) admitPublish(topic string, size int) error {
 	if c.admitted {
 		c.admitted = false
 		return nil
@@ -21,40 +22,19 @@ func (c *conn) admitPublish(first byte, body []byte) error {
 	if !c.throttle.Limited() {
 		return nil
 	}
-	topic := c.peekTopic(first, body)
-	c.throttle.SetRefused(topic == "" || !c.session.publisher.MayPublish(topic))
-	return c.awaitTurn(len(body))
-}
-
-// peekTopic is topicOf for a PUBLISH that has not been parsed. It defines no alias, and returns ""
-// for a packet that is invalid.
-func (c *conn) peekTopic(first byte, body []byte) string {
-	var m wire.Message
-	if m.Parse(c.version, first, body) != nil {
-		return ""
-	}
-	if len(m.Topic) > 0 {
-		return c.names.of(m.Topic)
-	}
-	p := &m.Properties
-	p.LimitUsers(c.server.limits.UserProperties)
-	for p.Next() {
-		if p.ID == wire.PropTopicAlias && int(p.Num) < len(c.aliases) {
-			return c.aliases[p.Num]
-		}
-	}
-	return ""
+	return c.awaitTurn(topic, size)
 }
 
 // awaitTurn applies the rate quotas to a PUBLISH of size bytes. The connection does not read while
 // it waits, which delays the acks and lets TCP slow the client. The keep alive is suspended.
-func (c *conn) awaitTurn(size int) error {
-	pause := c.throttle.Delay(1, size)
+func (c *conn) awaitTurn(topic string, size int) error {
+	p := quota.Publish{To: quota.ToMQTT(topic), Messages: 1, Bytes: size}
+	pause := c.throttle.Delay(p)
 	if pause == 0 {
 		return nil
 	}
 	c.flush()
-	for ; pause > 0; pause = c.throttle.Delay(1, size) {
+	for ; pause > 0; pause = c.throttle.Delay(p) {
 		select {
 		case <-time.After(pause):
 		case <-c.ctx.Done():
@@ -75,12 +55,11 @@ func (c *conn) admitLargePublish() error {
 	if size == 0 || first>>4 != wire.Publish || c.admitted {
 		return nil
 	}
-	if c.throttle.Limited() {
-		c.throttle.SetRefused(!c.session.publisher.MayPublish(string(c.reader.PendingTopic())))
-	}
-	err := c.awaitTurn(size)
 	c.admitted = true
-	return err
+	if !c.throttle.Limited() {
+		return nil
+	}
+	return c.awaitTurn(string(c.reader.PendingTopic()), size)
 }
 
 // answerUnreadPing sends PINGRESP in case the unread input has a PINGREQ. That may be behind

@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 )
 
-// UserSettings is also the body of PUT /api/users/{name}.
+// UserSettings is the part of a definition that is also the body of PUT /api/users/{name}.
 type UserSettings struct {
 	Password  *string `json:"password"`
 	Hash      *string `json:"password_hash"`
@@ -56,7 +56,7 @@ type TopicPermission struct {
 // undefined is RabbitMQ's value for an unset default queue type.
 const undefined = "undefined"
 
-// VHostSettings is also the body of PUT /api/vhosts/{vhost}.
+// VHostSettings is the part of a definition that is also the body of PUT /api/vhosts/{vhost}.
 type VHostSettings struct {
 	Description string `json:"description"`
 	Tags        Tags   `json:"tags"`

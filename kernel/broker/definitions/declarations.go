@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
-// QueueSettings is also the body of PUT /api/queues/{vhost}/{name}.
+// QueueSettings is the part of a definition that is also the body of PUT /api/queues/{vhost}/{name}.
 type QueueSettings struct {
 	Durable    Bool              `json:"durable"`
 	AutoDelete Bool              `json:"auto_delete"`
@@ -24,7 +24,7 @@ func (b *QueueSettings) Spec(name string) (spec topology.QueueSpec, err error) {
 	return spec, err
 }
 
-// ExchangeSettings is also the body of PUT /api/exchanges/{vhost}/{name}.
+// ExchangeSettings is the part of a definition that is also the body of PUT /api/exchanges/{vhost}/{name}.
 type ExchangeSettings struct {
 	Type       string            `json:"type"`
 	Durable    Bool              `json:"durable"`
@@ -56,7 +56,7 @@ func ExchangeName(name string) string {
 	return name
 }
 
-// PolicySettings is also the body of PUT /api/policies/{vhost}/{name}.
+// PolicySettings is the part of a definition that is also the body of PUT /api/policies/{vhost}/{name}.
 type PolicySettings struct {
 	Pattern    *string            `json:"pattern"`
 	ApplyTo    string             `json:"apply-to"`

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
+// Decode decodes a JSON object into v. An empty text leaves v unchanged. Errors: CodeInvalid.
 func Decode(raw []byte, v any) error {
 	raw = bytes.TrimSpace(raw)
 	if len(raw) == 0 {
@@ -89,11 +90,10 @@ func (n *Int) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// partitions clamps n to int32. The kernel rejects counts that are out of range.
 // Int32 returns n within 0 and math.MaxInt32.
 func (n Int) Int32() int32 { return int32(min(max(n, 0), math.MaxInt32)) }
 
-// maxTags limits the tags in a string, which the size of the JSON text does not bound well.
+// maxTags limits the tags in a string, which need far more memory than their text.
 const maxTags = 32
 
 // Tags decodes from a JSON array or a comma-separated string.

@@ -381,13 +381,13 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 	return spec, kernel.CheckNewTopicName(t.Name)
 }
 
-// serverNamed reports whether a queue's name was generated for a client of the exporting
+// ServerNamed reports whether a queue's name was generated for a client of the exporting
 // broker. No client can declare that name again, so an import ignores the queue.
-func serverNamed(queue string) bool { return strings.HasPrefix(queue, kernel.GeneratedPrefix) }
+func ServerNamed(queue string) bool { return strings.HasPrefix(queue, kernel.GeneratedPrefix) }
 
 func (p *Plan) addQueue(q *queueImport) error {
 	key := objectKey{q.VHost, q.Name}
-	if err := p.needVHost(q.VHost); err != nil || serverNamed(q.Name) || p.queueNames[key] {
+	if err := p.needVHost(q.VHost); err != nil || ServerNamed(q.Name) || p.queueNames[key] {
 		return err
 	}
 	if old, ok := p.b.Status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
@@ -454,7 +454,7 @@ func (p *Plan) addExchange(v *exchangeImport) error {
 }
 
 func (p *Plan) addBinding(v *bindingImport) error {
-	if err := p.needVHost(v.VHost); err != nil || v.Type == "queue" && serverNamed(v.Destination) {
+	if err := p.needVHost(v.VHost); err != nil || v.Type == "queue" && ServerNamed(v.Destination) {
 		return err
 	}
 	if v.Type != "queue" && v.Type != "exchange" {

@@ -60,8 +60,8 @@ type Pacing uint8
 
 // The ways to pace appends.
 const (
-	// prepaid does not wait, because the caller has.
-	prepaid Pacing = iota
+	// noWait does not wait, because the caller has.
+	noWait Pacing = iota
 	// Eager waits only for in-memory groups, which commit faster than they can move a backlog to disk.
 	Eager
 	// InOrder waits for every group. Once one cannot take an append for now, the rest fail with its

@@ -162,22 +162,6 @@ func (p *Publisher) byKey(table *routing.Table, exchange, key string) *resolvedR
 	return s.resolved
 }
 
-// MayPublish reports whether the user has the permissions for ToExchange. It logs no denial, and
-// is cheap for a cached route, which is always a permitted one.
-func (p *Publisher) MayPublish(exchange, key string) bool {
-	table := p.tenant.Table()
-	s := p.cache.slot(table, p.client.Permissions(), false, exchange, key)
-	return s.resolved != nil || p.client.MayPublish(table, exchange, key)
-}
-
-// MayPublishName is MayPublish for ToTopic.
-func (p *Publisher) MayPublishName(name string) bool {
-	if len(name) <= maxCachedName && p.cache.slot(p.tenant.Table(), p.client.Permissions(), true, "", name).resolved != nil {
-		return true
-	}
-	return p.client.MayPublishName(name)
-}
-
 // resolveKey resolves a publish to an exchange. It checks permission before existence,
 // so that a refusal reveals nothing.
 func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange, key string) *resolvedRoute {

@@ -2,9 +2,11 @@ package quota
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
 // The bounds of the pause that Throttle.Delay asks for. The lower one makes a fast publisher
@@ -18,21 +20,24 @@ const (
 // concurrent use. The zero value delays nothing.
 //
 // Connections take turns, one publish each. A publish waits for its user's rates first, so that a
-// user who is over them does not use up those of the tenant. Neither does a publish that
-// will be refused; see SetRefused.
+// user who is over them does not use up those of the tenant. Neither does a publish that will be
+// refused for lack of a permission: it counts towards the user's rates, and the connection waits as
+// if it had the tenant's rates to itself.
 type Throttle struct {
-	s       *Service
-	subject Subject
-	limits  *throttleState // nil until a rate exists anywhere
+	s      *Service
+	client *topology.Client
+	limits *throttleState // nil until a rate exists anywhere
 }
 
 // throttleState is the part of a Throttle that only a cluster with rates needs.
 type throttleState struct {
+	subject  Subject
 	version  *uint64 // Service.rateVersion of stages
 	stages   []stage
 	counters *counters
 
-	refused bool           // see SetRefused
+	last    lastPermitted
+	refused bool           // the latest publish lacks a permission
 	private [units]*bucket // replace the tenant's buckets while refused is set; nil until then
 
 	// These describe the publish that is waiting, if one is.
@@ -50,9 +55,7 @@ type stage struct {
 }
 
 // Throttle returns a throttle for a connection.
-func (s *Service) Throttle(id kernel.Identity) Throttle {
-	return Throttle{s: s, subject: Subject{Tenant: id.Tenant, User: id.User}}
-}
+func (s *Service) Throttle(c *topology.Client) Throttle { return Throttle{s: s, client: c} }
 
 // Limited reports whether a rate applies.
 func (t *Throttle) Limited() bool {
@@ -62,7 +65,8 @@ func (t *Throttle) Limited() bool {
 // refresh follows changes of the quotas, and reports whether a rate applies.
 func (t *Throttle) refresh() bool {
 	if t.limits == nil {
-		t.limits = &throttleState{counters: t.s.countersOf(t.subject.Tenant)}
+		id := t.client.Identity()
+		t.limits = &throttleState{subject: Subject{Tenant: id.Tenant, User: id.User}, counters: t.s.countersOf(id.Tenant)}
 	}
 	if version := t.s.rateVersion.Load(); version != t.limits.version {
 		t.limits.version = version
@@ -76,11 +80,11 @@ func (t *Throttle) resolve() {
 	now := time.Now()
 	var stages []stage
 	for unit, name := range rateQuotas {
-		if limit, by, ok := t.s.OfUser(t.subject.Tenant, t.subject.User, name); ok {
+		if limit, by, ok := t.s.OfUser(t.limits.subject.Tenant, t.limits.subject.User, name); ok {
 			stages = append(stages, stage{t.s.rates.bucket(rateKey{by, unit}, limit, now), unit})
 		}
 	}
-	tenant := quotasOf(t.s.cfg.View.State(), Scope{Tenant: t.subject.Tenant})
+	tenant := quotasOf(t.s.cfg.View.State(), Scope{Tenant: t.limits.subject.Tenant})
 	for unit, name := range rateQuotas {
 		if limit, ok := tenant.Limit(name); ok {
 			stages = append(stages, stage{t.tenantBucket(unit, limit, now), unit})
@@ -96,7 +100,7 @@ func (t *Throttle) resolve() {
 func (t *Throttle) tenantBucket(unit int, limit int64, now time.Time) *bucket {
 	l := t.limits
 	if !l.refused {
-		return t.s.rates.bucket(rateKey{Subject{Tenant: t.subject.Tenant}, unit}, limit, now)
+		return t.s.rates.bucket(rateKey{Subject{Tenant: t.limits.subject.Tenant}, unit}, limit, now)
 	}
 	if l.private[unit] == nil {
 		l.private[unit] = newBucket(float64(limit), competition{nodes: 1}, now)
@@ -105,25 +109,40 @@ func (t *Throttle) tenantBucket(unit int, limit int64, now time.Time) *bucket {
 	return l.private[unit]
 }
 
-// SetRefused says whether the following publishes will be refused for lack of a permission. Those
-// count towards the user's rates, but take nothing from the tenant's other clients: the connection
-// waits as if it had the tenant's rates to itself. It has no effect unless Limited reports true.
-func (t *Throttle) SetRefused(refused bool) {
-	if t.Limited() && t.limits.refused != refused {
+// setRefused selects the buckets for the next publish.
+func (t *Throttle) setRefused(refused bool) {
+	if t.limits.refused != refused {
 		t.limits.refused = refused
 		t.resolve()
 	}
 }
 
-// Delay returns 0 if a publish of the given size may proceed, and counts it. Otherwise it returns
-// a pause. The publish then has a place in line, and the caller must repeat the call after the
-// pause or call Cancel. A call with another size cancels it too.
-func (t *Throttle) Delay(messages, bytes int) time.Duration {
-	if t.s == nil || t.s.rateVersion.Load() == nil {
+// Refusal returns and logs CodeAccessRefused if the publish to an exchange that has just had its turn
+// lacks a permission. The tenant has not been charged for it. A caller that does not pass it to the
+// kernel at once must therefore refuse it now, or the client could gain the permission in between.
+func (t *Throttle) Refusal(exchange, key string) error {
+	if !t.Limited() || !t.limits.refused {
+		return nil
+	}
+	exchange, key = strings.Clone(exchange), strings.Clone(key) // the error keeps them
+	if err := t.client.Allow(kernel.Write, topology.KindExchange, exchange); err != nil {
+		return err
+	}
+	return t.client.AllowKeys(t.client.Tenant().Table(), exchange, key)
+}
+
+// Delay returns 0 if a publish may proceed, and counts it. Otherwise it returns a pause. The publish
+// then has a place in line, and the caller must repeat the call after the pause or call Cancel. A call
+// with another size cancels it too.
+func (t *Throttle) Delay(p Publish) time.Duration {
+	if !t.Limited() {
 		return 0
 	}
-	return t.delay([units]float64{float64(messages), float64(bytes)})
+	t.setRefused(!t.limits.last.permits(t.client, &p.To))
+	return t.delay(p.cost())
 }
+
+func (p *Publish) cost() [units]float64 { return [units]float64{float64(p.Messages), float64(p.Bytes)} }
 
 func (t *Throttle) delay(cost [units]float64) time.Duration {
 	if !t.refresh() {
@@ -163,10 +182,33 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 	return 0
 }
 
-// Wait calls Delay until the publish may proceed. It reports false if stop is closed first.
-func (t *Throttle) Wait(stop <-chan struct{}, messages, bytes int) bool {
+// Wait waits until the publishes of one request may proceed, and counts them. It reports false if stop
+// is closed first.
+func (t *Throttle) Wait(stop <-chan struct{}, request ...Publish) bool {
+	if !t.Limited() {
+		return true
+	}
+	var permitted, refused Publish
+	refusals := 0
+	for i := range request {
+		p, sum := &request[i], &permitted
+		if !t.limits.last.permits(t.client, &p.To) {
+			sum = &refused
+			refusals++
+		}
+		sum.Messages += p.Messages
+		sum.Bytes += p.Bytes
+	}
+	if refusals > 0 && !t.wait(stop, &refused, true) {
+		return false
+	}
+	return refusals == len(request) || t.wait(stop, &permitted, false)
+}
+
+func (t *Throttle) wait(stop <-chan struct{}, p *Publish, refused bool) bool {
+	t.setRefused(refused)
 	for {
-		pause := t.Delay(messages, bytes)
+		pause := t.delay(p.cost())
 		if pause == 0 {
 			return true
 		}

@@ -44,7 +44,7 @@ func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget
 	t.publisher = s.cfg.Publish.NewShovelPublisher(c, ctx.Done(), t.confirms, true)
 	switch {
 	case spec.Source.Remote() || spec.Source.Tenant != spec.Target.Tenant:
-		t.throttle = s.cfg.Quotas.Throttle(c.Identity()) // the messages are new to the tenant
+		t.throttle = s.cfg.Quotas.Throttle(c) // the messages are new to the tenant
 	case spec.Consumes():
 		t.publisher.Essential() // the tenant's backlog may drain only through this shovel
 	}
@@ -81,7 +81,7 @@ func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 	}
 	clear(t.room)
 	return t.confirms.send(ctx, batch, func(m *Message, token uint64) error {
-		if !t.throttle.Wait(ctx.Done(), 1, m.View.Size) {
+		if !t.throttle.Wait(ctx.Done(), quota.Publish{Messages: 1, Bytes: m.View.Size}) {
 			return ctx.Err()
 		}
 		switch e := &t.spec.Target; {
