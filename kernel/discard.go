@@ -40,6 +40,7 @@ const (
 	DiscardCorrupt                             // unreadable
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
 	DiscardUnreachable                         // the node of a live subscriber or exclusive queue was unreachable
+	DiscardLost                                // an operator accepted the loss of its segment
 	numDiscardReasons
 )
 
@@ -68,6 +69,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardDelayed:        {"delayed_failed", "the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
 	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
 	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber or exclusive queue is unreachable or too slow"},
+	DiscardLost:           {"lost", "an operator accepted the loss of their segment"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 }
 

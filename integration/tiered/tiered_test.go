@@ -143,7 +143,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	conn, ch = b.DialAMQP(t)
 	deliveries := consumeAMQP(t, ch, "orders", nil)
 	harness.Wait(t, patience, "the report of the damage", func() bool { return metric(t, b.Addresses, "damaged_objects") == 1 })
-	harness.ExpectOutput(t, 0, cli(b.Addresses, "tiered-storage", "status", "-o", "json"), key)
+	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status", "-o", "json"), key)
 	cluster, _, _ := strings.Cut(key, "/")
 	harness.Must(t, objectstore.PutBytes(t.Context(), s3.Store(), objectstore.BackupFileKey(cluster, sha256.Sum256(intact)), intact))
 	expectAMQP(t, deliveries, 0, n)

@@ -124,7 +124,11 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
-		Tier:      cfg.Tier,
+		Tier: cfg.Tier,
+		UpdateCatalog: func(ctx context.Context, change func(*controller.Tx) error) error {
+			_, err := b.Controller.Update(ctx, change)
+			return err
+		},
 		OnFailure: b.fail, OnCatalog: b.View.Apply,
 		OnLead: b.Host.Lead, OnYield: b.Host.Yield, OnDeadLetters: b.Host.DeadLetters, OnKV: b.Host.Written, OnCorruption: b.Host.Scrubbed,
 	})

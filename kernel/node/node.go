@@ -21,6 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/objectstore"
@@ -64,6 +65,8 @@ type Config struct {
 	// OnYield is called before a planned transfer of a data group's leadership, and must
 	// return when ctx ends. resume is called when the transfer has succeeded or failed.
 	OnYield func(ctx context.Context, group uint32) (resume func())
+	// UpdateCatalog is controller.Client.Update. Only tiered storage needs it.
+	UpdateCatalog func(context.Context, func(*controller.Tx) error) error
 	// OnDeadLetters, OnKV and OnCorruption are the callbacks of store.Config.
 	OnDeadLetters func(group uint32, b *store.DeadLetterBatch)
 	OnKV          func(group uint32, index uint64, written []kernel.KV)
@@ -250,12 +253,18 @@ func (n *Node) Close() error {
 // backup.Service, which coordinates it with other nodes and with transactions.
 //
 // Errors: CodePrecondition (directory not empty), CodeInvalid, CodeLimit (a backup is
-// running), CodePressure, CodeUnavailable. A directory is left empty after an error.
+// running), CodePressure, CodeUnavailable. A directory is left empty after an error, except for
+// that of backup.Summary.Incomplete.
 func (n *Node) Backup(ctx context.Context, request backup.Request) (backup.Report, error) {
 	if !n.backupMu.TryLock() {
 		return backup.Report{}, kernel.Errorf(kernel.CodeLimit, "", "", "another backup of this node is in progress")
 	}
 	defer n.backupMu.Unlock()
+	if request.Bucket && n.bucket != nil {
+		if err := n.bucket.CheckLocation(); err != nil {
+			return backup.Report{}, kernel.Errorf(kernel.CodePrecondition, "", "", "%v", err)
+		}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()

@@ -164,7 +164,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 	return store.Config{
 		ID: id, FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.GroupDir(id)),
 		WAL: n.WAL.Group(id), KV: n.kv, Cache: n.cache, Budget: &n.budget,
-		Bucket: n.bucket, TopicConfig: n.topicConfig, Restores: n.Catalog.State().Restores(),
+		Bucket: n.bucket, TopicConfig: n.topicConfig, TopicName: n.topicName, Restores: n.Catalog.State().Restores(),
 		Raft: store.Raft{
 			NodeID: n.ID(), Bootstrap: n.bootstrapServers(bootstrap),
 			Transport: n.transport(id), Source: n.source(), Timing: n.timing(),

@@ -1,11 +1,15 @@
 package node
 
 import (
+	"context"
 	"strconv"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/storage/tier"
 )
 
@@ -18,7 +22,7 @@ func (n *Node) openBucket() *tier.Bucket {
 		return nil
 	}
 	return tier.NewBucket(tier.Config{
-		Settings: n.cfg.Tier, Store: n.cfg.ObjectStore, Cluster: n.Identity.Cluster, Former: n.Identity.FormerClusters, Logger: n.log,
+		Settings: n.cfg.Tier, Store: n.cfg.ObjectStore, Cluster: n.Identity.Cluster, Former: n.Identity.FormerClusters, Home: objectHome{n}, Logger: n.log,
 	})
 }
 
@@ -28,6 +32,63 @@ func (n *Node) topicConfig(id kernel.TopicID) kernel.TopicConfig {
 		return t.Config
 	}
 	return nil
+}
+
+// topicName implements store.Config.TopicName.
+func (n *Node) topicName(id kernel.TopicID) (tenant, name string) {
+	if t, ok := n.Catalog.State().TopicByID(id); ok {
+		return t.Tenant, t.Name
+	}
+	return "", ""
+}
+
+// objectHome implements tier.Home on the catalog.
+type objectHome struct{ n *Node }
+
+func (h objectHome) Location() string {
+	value, _ := h.n.Catalog.State().Value(catalog.ObjectLocationKey)
+	return string(value)
+}
+
+func (h objectHome) Claim(ctx context.Context, location string) error {
+	return h.record(ctx, location, false)
+}
+
+func (h objectHome) record(ctx context.Context, location string, replace bool) error {
+	if !h.n.awaitStart() {
+		return StoppingError()
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	return h.n.cfg.UpdateCatalog(ctx, func(tx *controller.Tx) error {
+		tx.Lock(catalog.ObjectLocationKey)
+		if _, ok := tx.State.Value(catalog.ObjectLocationKey); !ok || replace {
+			tx.Add(catalog.PutValue{Key: catalog.ObjectLocationKey, Value: []byte(location)})
+		}
+		return nil
+	})
+}
+
+// RelocateObjects records this node's bucket and prefix as the location of the cluster's remote segments,
+// and returns it. Unless force is set, it must hold the objects of this node's replicas. Errors:
+// CodePrecondition, CodeUnavailable.
+func (n *Node) RelocateObjects(ctx context.Context, force bool) (location string, err error) {
+	if n.bucket == nil {
+		return "", kernel.Errorf(kernel.CodePrecondition, "", "", "this node has no object store; set object_store.bucket")
+	}
+	location = n.cfg.ObjectStore.Location()
+	var absent []string
+	for _, r := range n.Replicas() {
+		keys, err := r.Store.AbsentObjects(ctx)
+		if err != nil {
+			return "", kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		}
+		absent = append(absent, keys...)
+	}
+	if len(absent) > 0 && !force {
+		return "", kernel.Errorf(kernel.CodePrecondition, "", "", "%s lacks %d objects, such as %s; copy them first", location, len(absent), absent[0])
+	}
+	return location, objectHome{n}.record(ctx, location, true)
 }
 
 // TierStatus describes tiered storage on one node.
@@ -59,7 +120,7 @@ func (n *Node) TierStatus() TierStatus {
 }
 
 var (
-	descTierUp         = newDesc("tier_store_up", "0 while the object store does not answer this node.")
+	descTierUp         = newDesc("tier_store_up", "0 while the object store does not answer this node, or is not the one that holds the segments.")
 	descTierErrors     = newDesc("tier_errors_total", "Failed reads, probes, uploads, evictions, repairs and deletions.")
 	descTierUploaded   = newDesc("tier_uploaded_bytes_total", "Segment bytes written to the object store.")
 	descTierDownloaded = newDesc("tier_downloaded_bytes_total", "Bytes read from the object store for readers and run tables.")

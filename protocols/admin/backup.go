@@ -26,7 +26,7 @@ type backupBody struct {
 	Rate      int64  `json:"rate"` // bytes per second; 0 means unlimited
 }
 
-// backupInfo describes a complete backup.
+// backupInfo describes a backup.
 type backupInfo struct {
 	ID      string    `json:"id,omitempty"`
 	Cluster string    `json:"cluster"`
@@ -36,14 +36,18 @@ type backupInfo struct {
 	Files   int       `json:"files"`
 	Bytes   int64     `json:"bytes"`
 	Corrupt []string  `json:"corrupt_segments"`
-	Error   string    `json:"error,omitempty"` // the manifest is invalid
+	Error   string    `json:"error,omitempty"` // it is incomplete, or its manifest is invalid
 }
 
 func describeBackup(s backup.Summary) backupInfo {
-	return backupInfo{
+	info := backupInfo{
 		ID: s.ID, Cluster: s.Cluster, Node: s.Node, Begun: s.Begun.Truncate(time.Second), Seconds: s.Took.Seconds(), Files: s.Files, Bytes: s.Bytes,
 		Corrupt: append([]string{}, s.Corrupt...),
 	}
+	if err := s.Incomplete(); err != nil {
+		info.Error = err.Error()
+	}
+	return info
 }
 
 // removeDeadlines lets a request take longer than the server's timeouts.

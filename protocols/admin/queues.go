@@ -237,6 +237,9 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 	if g == nil {
 		return info
 	}
+	if g.Blocked {
+		info.State = "blocked"
+	}
 	info.queueStats = &queueStats{
 		Transaction: newOpenTransaction(g.Transaction),
 

@@ -25,6 +25,8 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"session", roleManagement, methods{onGet: getSession, onPost: postSession, onDelete: deleteSession}},
 	{"cluster", roleNodeMonitoring, methods{onGet: inCluster(clusterStatus)}},
 	{"tiered-storage", roleNodeMonitoring, methods{onGet: getTieredStorage}},
+	{"tiered-storage/accept-loss", roleNodeAdministrator, methods{onPost: acceptLoss}},
+	{"tiered-storage/relocate", roleNodeAdministrator, methods{onPost: relocateObjects}},
 	{"cluster/version", roleNodeMonitoring, methods{onGet: getClusterVersion}},
 	{"cluster/finalize", roleNodeAdministrator, methods{onPost: clusterFinalize}},
 	{"cluster/checksums", roleNodeAdministrator, methods{onGet: inCluster(clusterChecksums)}},

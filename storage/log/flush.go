@@ -46,6 +46,7 @@ type capture struct {
 	start, end int64
 	refs       []ref
 	runs       []run
+	loss       *Loss // what a merge omits; may be nil
 }
 
 // BeginFlush starts a flush of all partition heads. index is the log index of the flush

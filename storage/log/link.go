@@ -121,6 +121,30 @@ func (lay *layout) linkBatch(from source, pos int64, length int) {
 	}
 }
 
+// LinkOverhead returns the bytes that linked files keep on disk beyond the size of the live
+// segments, by the ID of the newest segment that links to each file. It is nil if there are none.
+func (l *Log) LinkOverhead() (overhead map[uint64]int64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	owners := make(map[uint64]uint64) // by LinkUse.File
+	for _, s := range slices.Backward(l.segments) {
+		if s.file() == nil || s.runs.Load() == 0 {
+			continue
+		}
+		for _, use := range s.file().Links() {
+			if overhead == nil {
+				overhead = make(map[uint64]int64)
+			}
+			if _, ok := owners[use.File]; !ok {
+				owners[use.File] = s.meta.ID
+				overhead[s.meta.ID] += use.Size
+			}
+			overhead[owners[use.File]] -= use.Used
+		}
+	}
+	return overhead
+}
+
 // removeOrphanLinks removes those of the directory's entries that are links of no segment file.
 func (l *Log) removeOrphanLinks(names []string) error {
 	for _, name := range names {

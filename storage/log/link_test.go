@@ -380,3 +380,35 @@ func TestMergeCopiesLinkedSegments(t *testing.T) {
 		t.Errorf("got links %v after the merge, want none", links)
 	}
 }
+
+func TestLinkOverheadCountsEachLinkedFileOnce(t *testing.T) {
+	r := openReplica(t, newLinkingFS(vfstest.NewMem()))
+	r.publish(perFlush + 4)
+	plan := r.beginFlush()
+	r.publish(perFlush) // fills the last file of the plan
+	next := r.beginFlush()
+	check(t, next.Write()) // before the log is truncated
+	r.checkpoint(plan)
+	r.checkpoint(next)
+	var counted, stored int64
+	for _, st := range r.log.Segments() {
+		size, err := r.fs.Size(r.log.path(st.ID))
+		check(t, err)
+		stored += size
+		counted += st.Size + r.log.LinkOverhead()[st.ID]
+	}
+	files := make(map[string]bool)
+	for _, s := range r.log.segments {
+		for link := range segment.MaxLinks {
+			if file, err := r.fs.Open(segment.LinkName(r.log.path(s.meta.ID), link)); err == nil {
+				files[string(content(t, file))] = true
+			}
+		}
+	}
+	for data := range files {
+		stored += int64(len(data))
+	}
+	if len(files) >= len(r.links()) || counted > stored || counted < stored-1024 { // the link tables are not counted
+		t.Errorf("%d links to %d files count as %d bytes, want a shared file and about %d", len(r.links()), len(files), counted, stored)
+	}
+}

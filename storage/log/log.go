@@ -90,7 +90,8 @@ type Log struct {
 	bytes     atomic.Int64 // memory used by the heads of a volatile log
 	absent    atomic.Int32 // number of missing segments
 
-	repaired []uint64 // segments repaired by Open
+	repaired   []uint64 // segments repaired by Open
+	markedLost []uint64 // see MarkedLost
 
 	// Owned by the compaction step that is being written.
 	offsets        *offsetMap // kept between the steps of a pass

@@ -72,7 +72,7 @@ func (t *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (d
 			break
 		}
 		var m measurement
-		if !p.log.hasObject(r.seg) { // remote segments are not rewritten
+		if !p.log.hasObject(r.seg) { // a step must not depend on the object store
 			m = t.measure(p, s.runs[i:i+1], liveSet{s.start, policy.Limit, live}, policy.Now, stop)
 		}
 		if err := stop(); err != nil {

@@ -34,18 +34,26 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 	for i := range c.runs {
 		r := &c.runs[i]
 		for n := range r.seg.file().Pages(&r.Run) {
+			if c.loss.skipsPage(&r.Run, n) {
+				continue
+			}
 			page, err := r.seg.waitingFile().Page(&r.Run, n)
 			if err != nil {
 				return err
 			}
 			for j := range segment.PageLen(page) {
 				e, err := r.seg.file().PageEntry(&r.Run, page, j)
-				if err == nil && e.Last() >= c.start {
+				if err == nil && e.Last() >= c.start && !c.loss.covers(e.Base, e.Base) {
 					err = fn(source{seg: r.seg, pos: e.Pos}, e)
 				}
 				if err != nil {
 					return err
 				}
+			}
+		}
+		if c.loss.covers(r.End-1, r.End-1) {
+			if err := fn(source{seg: r.seg, pos: emptyPos}, emptyEntry(&r.Run)); err != nil {
+				return err
 			}
 		}
 	}
@@ -160,6 +168,10 @@ func (lay *layout) flush() error {
 	var data []byte
 	for _, pc := range lay.pieces {
 		batch := lay.window[pc.at : pc.at+int(pc.entry.Length) : pc.at+int(pc.entry.Length)]
+		if pc.from.pos == emptyPos {
+			record.PutEmpty(batch, pc.entry.Base, pc.entry.MaxTime)
+			continue
+		}
 		if seg := pc.from.seg; seg != nil {
 			if _, err := seg.waitingFile().Batches(batch[:0], pc.entry); err != nil {
 				return err

@@ -129,7 +129,7 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 			}
 		}
 	}
-	return l.removeOrphanLinks(names)
+	return errors.Join(l.readLostMarks(names), l.removeOrphanLinks(names))
 }
 
 // refused reports whether opening a file failed for a reason unrelated to its content.

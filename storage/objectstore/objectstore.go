@@ -25,6 +25,8 @@ var (
 
 // Store is a bucket. Keys are slash-separated. It is safe for concurrent use.
 type Store interface {
+	// Location names the bucket and the folder of the keys.
+	Location() string
 	// Put creates or replaces an object of at most 5 GiB with the first size bytes of body.
 	// Readers see all of it or none. If the bytes do not match sum, nothing is stored.
 	Put(ctx context.Context, key string, body io.ReaderAt, size int64, sum Checksum) error

@@ -134,6 +134,18 @@ func ClearProducer(batch []byte) {
 	setCRC(batch)
 }
 
+// PutEmpty fills batch, which has HeaderSize bytes, with a batch that takes one offset and has no
+// record, as compaction leaves them. ts is in ms.
+func PutEmpty(batch []byte, offset, ts int64) {
+	clear(batch)
+	Stamp(batch, offset, 0)
+	binary.BigEndian.PutUint32(batch[posLength:], HeaderSize-lengthOverhead)
+	batch[posMagic] = Magic
+	binary.BigEndian.PutUint64(batch[posFirstTime:], uint64(ts))
+	binary.BigEndian.PutUint64(batch[posMaxTime:], uint64(ts))
+	ClearProducer(batch)
+}
+
 func setCRC(batch []byte) {
 	binary.BigEndian.PutUint32(batch[posCRC:], crc32.Checksum(batch[posAttributes:], castagnoli))
 }

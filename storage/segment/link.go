@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"io/fs"
 	"sort"
@@ -144,6 +145,7 @@ func appendLinkTable(b []byte, ranges []LinkedRange) []byte {
 type linkedFile struct {
 	vfs.File // the segment's own file
 	links    [MaxLinks]vfs.File
+	uses     []LinkUse
 	ranges   []placedRange // ascending and disjoint
 	size     int64         // of the content
 }
@@ -213,8 +215,46 @@ func (f *linkedFile) openLinks(fsys vfs.FS, name string) error {
 			return err
 		}
 		f.links[r.Link] = link
+		use, err := f.measure(r.Link)
+		if err != nil {
+			return err
+		}
+		f.uses = append(f.uses, use)
 	}
 	return nil
+}
+
+// LinkUse describes a file that a segment links to. Sizes are in bytes.
+type LinkUse struct {
+	// File is equal for the links to one file. It is a hash of the file's first bytes.
+	File uint64
+	Size int64
+	Used int64 // by this segment
+}
+
+// Links describes the files that the segment links to. The caller must not modify the result.
+func (f *File) Links() []LinkUse {
+	if linked, ok := f.file.(*linkedFile); ok {
+		return linked.uses
+	}
+	return nil
+}
+
+var linkSeed = maphash.MakeSeed()
+
+func (f *linkedFile) measure(link uint32) (use LinkUse, err error) {
+	if use.Size, err = f.links[link].Size(); err != nil {
+		return use, err
+	}
+	head := make([]byte, min(use.Size, 4096))
+	_, _ = f.links[link].ReadAt(head, 0) // an error must not make the intact ranges unreadable
+	use.File = maphash.Bytes(linkSeed, head)
+	for _, r := range f.ranges {
+		if r.Link == link {
+			use.Used += int64(r.Length)
+		}
+	}
+	return use, nil
 }
 
 // locate returns the file that holds the content at pos, the offset in it, and how many bytes

@@ -37,6 +37,8 @@ type Config struct {
 	// Former lists the IDs that the cluster has had before. Their objects are copied when needed,
 	// and never deleted.
 	Former []string
+	// Home records where the objects are. If it is nil, the location of Store is not checked.
+	Home   Home
 	Logger zerolog.Logger
 }
 
@@ -60,6 +62,7 @@ type Bucket struct {
 	cancel    context.CancelFunc
 	outage    atomic.Pointer[error] // nil while the store answers
 	nextProbe atomic.Int64          // Unix nanoseconds
+	misplaced atomic.Bool           // the result of CheckLocation that was logged last
 }
 
 // NewBucket returns a Bucket. It sends no request.
@@ -79,8 +82,12 @@ func (b *Bucket) Settings() Settings { return b.cfg.Settings }
 // CacheBytes returns the memory that the cache uses.
 func (b *Bucket) CacheBytes() int64 { return b.cache.bytes() }
 
-// Outage returns why the store is unreachable, or nil if it answered the last read or probe.
+// Outage returns why the store cannot be used, or nil if it is the right one and answered the last
+// read or probe.
 func (b *Bucket) Outage() error {
+	if err := b.CheckLocation(); err != nil {
+		return err
+	}
 	if err := b.outage.Load(); err != nil {
 		return *err
 	}
@@ -115,6 +122,7 @@ const (
 
 // probe checks whether the store answers, unless another caller has just done so.
 func (b *Bucket) probe(ctx context.Context) {
+	b.logLocation()
 	due := b.nextProbe.Load()
 	now := time.Now()
 	if now.UnixNano() < due && b.Outage() == nil || !b.nextProbe.CompareAndSwap(due, now.Add(probeEvery).UnixNano()) {

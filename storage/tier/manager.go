@@ -37,6 +37,11 @@ type Replica interface {
 	// Separate copies a run into a segment of its own on all replicas. It returns false if
 	// it cannot do so now.
 	Separate(ctx context.Context, term uint64, run segment.Run) bool
+	// Rewrite copies the live records of a remote segment into a new one on all replicas. It returns
+	// false if it cannot do so now.
+	Rewrite(ctx context.Context, term uint64, st log.SegmentStat) bool
+	// Lost reports that an object has no intact copy.
+	Lost(Damage)
 	// FetchFromPeer replaces the local copy of a segment by that of another replica.
 	FetchFromPeer(ctx context.Context, id uint64) error
 	// Adopted reports that a segment is no longer missing.
@@ -75,6 +80,7 @@ type Manager struct {
 	nextLog atomic.Int64  // Unix nanoseconds
 
 	collector collector
+	sparse    map[uint64]time.Time // since when remote segments have been mostly dead; see rewriteDue
 
 	mu       sync.Mutex
 	damage   map[uint64]*damage   // by segment ID
@@ -175,6 +181,7 @@ func (m *Manager) Step(ctx context.Context) (progress bool) {
 	progress = m.evictDue(ctx, l) || progress
 	if term != 0 {
 		progress = m.uploadDue(ctx, l, term) || progress
+		progress = m.rewriteDue(ctx, l, term) || progress
 	}
 	return progress
 }
@@ -255,9 +262,12 @@ type Status struct {
 
 // Status describes the replica.
 func (m *Manager) Status() Status {
-	s := Status{Damaged: m.damagedKeys()}
+	var s Status
+	for _, d := range m.Damage() {
+		s.Damaged = append(s.Damaged, d.Key)
+	}
 	for _, st := range m.replica.Log().Segments() {
-		if st.Runs == 0 && !st.Missing {
+		if !isLive(st) {
 			continue
 		}
 		if st.Remote {
@@ -276,3 +286,5 @@ func (m *Manager) Status() Status {
 }
 
 func isLocal(st log.SegmentStat) bool { return !st.Missing && !st.Evicted }
+
+func isLive(st log.SegmentStat) bool { return st.Runs > 0 || st.Missing }

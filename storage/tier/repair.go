@@ -25,7 +25,7 @@ var errNoCopy = errors.New("no replica or backup has an intact copy")
 type damage struct {
 	meta    log.SegmentMeta
 	cause   error
-	lost    bool // a repair has found no intact copy
+	lost    *Damage // set once a repair has found no intact copy
 	retryAt time.Time
 	delay   time.Duration
 }
@@ -47,18 +47,6 @@ func (m *Manager) isDamaged(id uint64) bool {
 	return m.damage[id] != nil
 }
 
-func (m *Manager) damagedKeys() (keys []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, d := range m.damage {
-		if d.lost {
-			keys = append(keys, m.Key(d.meta))
-		}
-	}
-	slices.Sort(keys)
-	return keys
-}
-
 // repairAll checks and repairs some of the suspected segments.
 func (m *Manager) repairAll(ctx context.Context, l *log.Log) {
 	var due []log.SegmentMeta
@@ -74,7 +62,7 @@ func (m *Manager) repairAll(ctx context.Context, l *log.Log) {
 		err := m.repair(ctx, l, meta)
 		m.repairEnded(meta, err)
 		if errors.Is(err, errNoCopy) {
-			return nil // repairEnded has reported it
+			return m.noteLoss(ctx, l, meta)
 		}
 		return err
 	})
@@ -90,11 +78,6 @@ func (m *Manager) repairEnded(meta log.SegmentMeta, err error) {
 	}
 	d.delay = min(max(2*d.delay, minRepairDelay), maxRepairDelay)
 	d.retryAt = m.replica.Now().Add(d.delay)
-	if errors.Is(err, errNoCopy) && !d.lost {
-		d.lost = true
-		m.logger.Error().Err(d.cause).Str("object", m.Key(meta)).
-			Msg("an object is damaged or absent, and no replica or backup has a copy; it is kept, and readers of the damaged records wait")
-	}
 }
 
 // repair makes sure that the object of a segment is intact, and that no corrupt local copy is in use.
@@ -102,7 +85,7 @@ func (m *Manager) repair(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 	r, remote := l.RemoteSegment(meta.ID)
 	segments := l.Segments()
 	i := slices.IndexFunc(segments, func(st log.SegmentStat) bool { return st.SegmentMeta == meta })
-	if !remote || i < 0 || segments[i].Runs == 0 && !segments[i].Missing {
+	if !remote || i < 0 || !isLive(segments[i]) {
 		return nil
 	}
 	local := isLocal(segments[i])

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// Remote segments are not merged, so a segment that is small or half dead waits mergeDelay
-	// for a merge before it is uploaded.
+	// Remote segments are rewritten only when they are mostly dead, so a segment that is small or
+	// half dead waits mergeDelay for a merge before it is uploaded.
 	smallSegment = 16 << 20
 	mergeDelay   = 10 * time.Minute
 	// maxSeparated is the most runs of compacted topics that are copied out of one segment.
@@ -136,6 +136,9 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 
 // upload checks the local copy of a segment, stores it and reads it back.
 func (m *Manager) upload(ctx context.Context, l *log.Log, meta log.SegmentMeta) (r log.RemoteSegment, err error) {
+	if err := m.bucket.claimLocation(ctx); err != nil {
+		return r, err
+	}
 	file, release, err := l.Send(meta.ID)
 	if err != nil {
 		return r, err

@@ -2,10 +2,12 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -27,7 +29,7 @@ type backupInfo struct {
 	Linked  int64 `json:"linked_bytes"`
 	Stored  int64 `json:"stored_bytes"`
 	Seconds float64
-	Corrupt []string `json:"corrupt_segments"`
+	Error   string
 	Damaged []string `json:"damaged_files"`
 }
 
@@ -86,17 +88,10 @@ func (a *app) postBackup(c *client, path string, body any, action string) (b bac
 	if err := json.Unmarshal(raw, &b); err != nil {
 		return b, fmt.Errorf("unexpected response from the node: %w", err)
 	}
-	warnCorrupt(b.Corrupt)
 	if a.format != "table" {
 		err = a.printOne(raw)
 	}
 	return b, err
-}
-
-func warnCorrupt(segments []string) {
-	for _, name := range segments {
-		fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was already corrupt or missing and is unusable in the backup\n", cell(name))
-	}
 }
 
 func (a *app) writeBackup(c *client, body any) error {
@@ -119,6 +114,9 @@ func (a *app) verifyBackup(c *client, args []string) error {
 	b, err := a.postBackup(c, path("backups", id, "verify"), nil, "verifying")
 	if err == nil {
 		err = damageError(b.Damaged)
+	}
+	if err == nil && b.Error != "" {
+		err = errors.New(cell(b.Error))
 	}
 	if err == nil && a.format == "table" {
 		fmt.Fprintf(a.out, "backup %s is intact: %d files, %d bytes\n", cell(b.ID), b.Files, b.Bytes)
@@ -176,7 +174,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 			return
 		}
 		fmt.Fprintf(w, "%s\t%s on node %s", title, r.Begun.Format(time.RFC3339), cell(r.Node))
-		if detail := r.ID + r.Error; detail != "" {
+		if detail := strings.TrimSpace(r.ID + " " + r.Error); detail != "" {
 			fmt.Fprint(w, ": ", cell(detail))
 		}
 		fmt.Fprintln(w)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -14,11 +15,11 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin"
 )
 
-// downloadBackup saves a backup archive. The file gets its name only when it is complete and verified.
+// downloadBackup saves a backup archive. The file gets its name only when it is whole and verified.
 func (a *app) downloadBackup(c *client, body any, name string) error {
 	if name == "-" {
-		_, err := c.receiveArchive(body, a.out)
-		return err
+		s, err := c.receiveArchive(body, a.out)
+		return cmp.Or(err, s.Incomplete())
 	}
 	if _, err := os.Lstat(name); err == nil {
 		return usage("--file %s exists", name)
@@ -41,7 +42,7 @@ func (a *app) downloadBackup(c *client, body any, name string) error {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	fmt.Fprintf(a.out, "node %s: %d files, %d bytes in %s, %.1f s\n", cell(s.Node), s.Files, s.Bytes, name, s.Took.Seconds())
-	return nil
+	return s.Incomplete()
 }
 
 // receiveArchive copies a backup archive to w and verifies it on the way.
@@ -57,7 +58,9 @@ func (c *client) receiveArchive(body any, w io.Writer) (backup.Summary, error) {
 	defer counter.progress.finish()
 	_, _ = fmt.Sscanf(resp.Header.Get(admin.ProgressHeader), "0/%d", &counter.total) // without it, no progress is shown
 	s, err := backup.VerifyArchive(io.TeeReader(resp.Body, io.MultiWriter(w, counter)))
-	warnCorrupt(s.Corrupt)
+	if s.Incomplete() != nil {
+		return s, nil // the archive is whole, although the node has cut the response short to report the failure
+	}
 	return s, err
 }
 

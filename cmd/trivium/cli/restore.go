@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,7 @@ type restorer struct {
 	settings             config.Flags
 	from, name           string
 	list, check, ifEmpty bool
+	acceptLoss           bool
 }
 
 func restoreCommand(out io.Writer) *cobra.Command {
@@ -66,6 +68,7 @@ func restoreCommand(out io.Writer) *cobra.Command {
 	f.StringVar(&r.name, "backup", "", "`name` of a backup in the object store: CLUSTER/ID, CLUSTER/latest, or without the cluster if that is unambiguous")
 	f.BoolVar(&r.list, "list", false, "list the backups of all clusters in the object store")
 	f.BoolVar(&r.check, "check", false, "only verify the backup")
+	f.BoolVar(&r.acceptLoss, "accept-loss", false, "restore a backup that lacks segments; their messages are counted as lost")
 	f.BoolVar(&r.ifEmpty, "if-empty", false, "do nothing if the data directory already belongs to a node")
 	return cmd
 }
@@ -113,7 +116,7 @@ func (r *restorer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	to := backup.Target{FS: vfs.OS(), Dir: dir, NodeID: strconv.Itoa(c.Node.ID), Objects: store}
+	to := backup.Target{FS: vfs.OS(), Dir: dir, NodeID: strconv.Itoa(c.Node.ID), Objects: store, AcceptLoss: r.acceptLoss}
 	return keepOwner(dir, func() error { return r.restore(ctx, origin, to) })
 }
 
@@ -129,6 +132,9 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(b.Err.Error()))
 			continue
 		}
+		if err := b.Incomplete(); err != nil {
+			fmt.Fprintf(os.Stderr, "trivium: warning: %s/%s: %s\n", cell(b.Cluster), cell(b.ID), cell(err.Error()))
+		}
 		fmt.Fprintf(w, "%s/%s\t%s\t%d\t%d\n", cell(b.Cluster), cell(b.ID), cell(b.Node), b.Files, b.Bytes)
 	}
 	return w.Flush()
@@ -139,12 +145,11 @@ func (r *restorer) verify(ctx context.Context, origin backup.Origin) error {
 	s, damaged, err := backup.Verify(ctx, origin, p.update)
 	p.finish()
 	if err == nil {
-		err = damageError(damaged)
+		err = cmp.Or(damageError(damaged), s.Incomplete())
 	}
 	if err != nil {
 		return server.Classify(err)
 	}
-	warnCorrupt(s.Corrupt)
 	fmt.Fprintf(r.out, "the backup of node %s taken at %s is intact: %d files, %d bytes\n", cell(s.Node), s.Begun.Format(time.RFC3339), s.Files, s.Bytes)
 	return nil
 }
@@ -167,7 +172,7 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 		return server.Classify(err)
 	}
 	for _, name := range s.Corrupt {
-		fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was corrupt or missing when the backup was taken; its records are lost\n", cell(name))
+		fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was corrupt or missing when the backup was taken; its unreadable records are lost\n", cell(name))
 	}
 	fmt.Fprintf(r.out, "restored %d files, %d bytes, from the backup of node %s taken at %s\n%s is now the data directory of node %s in the new cluster %s\n",
 		s.Files, s.Bytes, cell(s.Node), s.Begun.Format(time.RFC3339), to.Dir, to.NodeID, cluster)

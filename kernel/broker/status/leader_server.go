@@ -62,6 +62,7 @@ func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 	limits, _ := store.Limits(id)
 	g.ConsumerCount, g.DeliveryLimit = int32(consumers), int64(limits.DeliveryLimit)
 	g.Transaction = v.oldestTransaction(topic.ID)
+	g.Blocked = store.Losses().Blocks(id)
 	if tag, ok := store.ActiveTag(id); ok {
 		g.ActiveTag = []byte(tag)
 	}

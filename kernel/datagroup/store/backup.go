@@ -29,7 +29,8 @@ type Backup struct {
 	// ahead of the checkpoint. Last is First-1 if there are none.
 	First, Last uint64
 	Files       []BackupFile
-	// Missing names the segment files that a single node has already lost.
+	// Missing names the segment files that a single node has already lost, unless an operator
+	// has accepted that.
 	Missing []string
 
 	group *Replica
@@ -127,6 +128,10 @@ func (b *Backup) list() error {
 		}
 		if !b.group.alone() {
 			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
+		}
+		if slices.Contains(records.MarkedLost(), s.ID) {
+			add(0, "segments", log.LostName(s.ID))
+			continue
 		}
 		b.Missing = append(b.Missing, log.SegmentName(s.ID))
 	}

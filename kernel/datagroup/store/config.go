@@ -34,6 +34,8 @@ type Config struct {
 	// settings of a topic, for its local retention. It may be nil.
 	Bucket      *tier.Bucket
 	TopicConfig func(kernel.TopicID) kernel.TopicConfig
+	// TopicName names a topic in the reports of lost records. It may be nil.
+	TopicName func(kernel.TopicID) (tenant, name string)
 	// Restores are the periods in which records have not aged.
 	Restores kernel.Restores
 

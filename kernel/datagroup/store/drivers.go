@@ -128,6 +128,7 @@ func (d *drivers) compact(c *compactor) {
 	for {
 		select {
 		case <-c.wake:
+			c.g.losses.acceptMarked(d.ctx)
 			c.step(d.ctx)
 		case <-d.ctx.Done():
 			return
@@ -231,10 +232,10 @@ func (rep *Replica) tick() {
 	rep.checkMembership()
 	rep.disk.check()
 	if rep.snapshots != nil {
-		rep.budget.update(rep.fsm.Log().Segments(), rep.shards)
+		rep.budget.update(rep.fsm.Log().Segments(), rep.fsm.Log().LinkOverhead(), rep.shards)
 	}
 	if rep.tier != nil {
-		rep.compactor.inputs.expire(rep.clock.mono(), rep.cfg.Bucket.Outage() != nil)
+		rep.compactor.releaseInputs(rep.clock.mono())
 	}
 	switch {
 	case rep.spiller != nil:

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -39,7 +40,7 @@ type compactor struct {
 	burstStart int64       // monotonic; 0 while idle
 	nextFlush  int64       // monotonic
 	nextLog    int64       // monotonic; see logPause
-	flushDue   bool        // a run was read back, which a restart repeats until there is a checkpoint
+	flushDue   atomic.Bool // a segment was read back; until the next checkpoints, it stays and a restart repeats that
 
 	mu      sync.Mutex
 	retryAt map[PartitionID]int64 // monotonic; partitions whose last step failed
@@ -59,12 +60,13 @@ func (c *compactor) step(ctx context.Context) {
 		return
 	}
 	list := g.fsm.CompactedFrom(c.next)
-	if now >= c.nextFlush && s.Queued() == 0 && (c.flushDue || slices.ContainsFunc(list, c.needsFlush)) {
+	if now >= c.nextFlush && s.Queued() == 0 && (c.flushDue.Load() || slices.ContainsFunc(list, c.needsFlush)) {
 		c.nextFlush = now + int64(compactFlushEvery)
+		due := c.flushDue.Swap(false)
 		if _, err := g.do(ctx, fsm.FlushCommand()); err != nil {
+			c.flushDue.CompareAndSwap(false, due)
 			return
 		}
-		c.flushDue = false
 	}
 	if len(list) == 0 || s.MergePending(now) {
 		return

@@ -101,6 +101,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
 	rep.fsm.SetLog(records)
+	rep.losses.marked = slices.Clone(records.MarkedLost())
 	for _, missing := range records.Missing() {
 		if missing.Remote && remote != nil {
 			continue // only its summary is missing, which the object store has

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/segment"
 )
@@ -14,7 +17,8 @@ import (
 // Flushes wait for a logged compaction step, so no step may depend on the object store. If a topic
 // with remote segments becomes compacted, the leader reads it back one run at a time: it downloads
 // the segment, and only then logs a step that copies the run into a segment of its own. The other
-// replicas read the run from the store or, if that fails, fetch the leader's copy.
+// replicas read the run from the store or, if that fails, fetch the leader's copy. A sparse remote
+// segment is rewritten in the same way.
 
 const (
 	// inputHold is how long the leader keeps its copy for the other replicas, counted from the step
@@ -24,26 +28,38 @@ const (
 	maxHeldInputs = 32
 )
 
+// errNoRoom means that a segment cannot be downloaded at present.
+var errNoRoom = errors.New("the object store is unavailable, or there is no room for the download")
+
+// download gives a remote segment a local copy and holds it for a step that writes that many bytes.
+func (c *compactor) download(ctx context.Context, in log.SegmentMeta, writes int64) error {
+	g := c.g
+	records := g.fsm.Log()
+	if g.tier == nil || g.cfg.Bucket.Outage() != nil || !c.hasRoom(in.Size+writes) || c.inputs.full() {
+		return errNoRoom
+	}
+	release := records.PinLocal(&log.Manifest{Segments: []log.SegmentMeta{in}})
+	if err := g.fetcher.Exclusively(func() error { return g.tier.Download(ctx, records, in) }); err != nil {
+		release()
+		return err
+	}
+	c.inputs.hold(in.ID, release, g.clock.mono())
+	return nil
+}
+
 // readBack proposes the step that copies a run out of the remote segment in, and reports whether it did.
 func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.SegmentMeta) bool {
 	g := c.g
 	id := PartitionID(run.Partition)
 	term := g.leading.Load()
-	records := g.fsm.Log()
-	if g.tier == nil || g.cfg.Bucket.Outage() != nil || !c.hasRoom(in.Size+run.Bytes) || c.inputs.full() {
-		return false
-	}
-	release := records.PinLocal(&log.Manifest{Segments: []log.SegmentMeta{in}})
-	if err := g.fetcher.Exclusively(func() error { return g.tier.Download(ctx, records, in) }); err != nil {
-		release()
-		if ctx.Err() == nil && g.cfg.Bucket.Outage() == nil && !errors.Is(err, fs.ErrNotExist) { // the Bucket logs an outage
+	if err := c.download(ctx, in, run.Bytes); err != nil {
+		if !errors.Is(err, errNoRoom) && ctx.Err() == nil && g.cfg.Bucket.Outage() == nil && !errors.Is(err, fs.ErrNotExist) { // the Bucket logs an outage
 			g.cfg.Logger.Warn().Err(err).Uint64("partition", run.Partition).
 				Msg("failed to download a segment for compaction; superseded records stay until the next attempt")
 			c.failed(id)
 		}
 		return false
 	}
-	c.inputs.hold(in.ID, release, g.clock.mono())
 	if g.sent.Any() || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
@@ -51,9 +67,57 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 		g.snapshots.ReleaseMerge()
 		return false
 	}
-	c.flushDue = true
+	c.flushDue.Store(true)
 	c.next = id + 1 // the other partitions may need the same segment
 	return true
+}
+
+// rewrite replaces a segment by a copy of its live records, without losses, and waits until this
+// replica has written it.
+func (c *compactor) rewrite(ctx context.Context, term, id uint64, losses []log.Loss) error {
+	g := c.g
+	if g.sent.Any() || !c.awaitMerge(ctx) || !g.snapshots.ClaimMerge(g.clock.mono()) {
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the data group is compacting or sending other segments; try again")
+	}
+	applied, err := g.prop.commandIn(term, fsm.MergeCommand([]uint64{id}, losses...))
+	if err == nil {
+		_, err = result(ctx, applied)
+	}
+	if err != nil {
+		g.snapshots.ReleaseMerge()
+		return err
+	}
+	defer c.flushDue.Store(true)
+	for {
+		pending := g.snapshots.MergePending(g.clock.mono())
+		if !slices.ContainsFunc(g.fsm.Log().Segments(), func(st log.SegmentStat) bool { return st.ID == id && st.Runs > 0 }) {
+			return nil
+		}
+		if !pending || ctx.Err() != nil {
+			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the segment has not been rewritten; try again")
+		}
+		time.Sleep(retainPoll)
+	}
+}
+
+// awaitMerge waits a few seconds for the pending compaction, and reports whether there is none.
+func (c *compactor) awaitMerge(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, compactBurst)
+	defer cancel()
+	for c.g.snapshots.MergePending(c.g.clock.mono()) {
+		if ctx.Err() != nil {
+			return false
+		}
+		time.Sleep(retainPoll)
+	}
+	return true
+}
+
+// releaseInputs releases the local copies that are due. Only a checkpoint then removes the dead ones.
+func (c *compactor) releaseInputs(now int64) {
+	if c.inputs.expire(now, c.g.cfg.Bucket.Outage() != nil) {
+		c.flushDue.Store(true)
+	}
 }
 
 // heldInputs keeps the local copies of segments that were read back. The zero value is ready to use.
@@ -87,8 +151,9 @@ func (h *heldInputs) hold(id uint64, release func(), now int64) {
 	h.held[id] = &heldInput{release, now}
 }
 
-// expire releases the segments that have been held for inputHold without an outage.
-func (h *heldInputs) expire(now int64, outage bool) {
+// expire releases the segments that have been held for inputHold without an outage, and reports
+// whether there were any.
+func (h *heldInputs) expire(now int64, outage bool) (released bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, input := range h.held {
@@ -97,6 +162,8 @@ func (h *heldInputs) expire(now int64, outage bool) {
 		} else if now-input.since >= int64(inputHold) {
 			input.release()
 			delete(h.held, id)
+			released = true
 		}
 	}
+	return released
 }

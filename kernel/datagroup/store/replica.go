@@ -32,7 +32,8 @@ type Replica struct {
 	shards      []*shard
 	snapshots   *snapshot.Writer // nil for an in-memory group
 	compactor   *compactor       // nil for an in-memory group
-	spiller     *spiller         // nil unless an in-memory group has a file system
+	losses      Losses
+	spiller     *spiller // nil unless an in-memory group has a file system
 	disk        disk
 	budget      budget
 	kv          *kvstate.State
@@ -63,6 +64,7 @@ func newReplica(cfg Config) *Replica {
 		cfg.Boot = randomBoot()
 	}
 	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
+	rep.losses.rep = rep
 	rep.metrics.CommitTime = newCommitHistogram(cfg.ID)
 	rep.out = newCompleter(rep.clock, rep.metrics.CommitTime)
 	rep.prop = newProposer(cfg.Boot, rep.limits.InFlightBytes, rep.out, rep.clock)

@@ -241,11 +241,12 @@ func (b *budget) open(cfg *Config, bytes int64) {
 	}
 }
 
-// update selects the segments to evict from. segments are ordered oldest first.
-func (b *budget) update(segments []log.SegmentStat, shards []*shard) {
+// update selects the segments to evict from. segments are ordered oldest first. overhead is
+// log.Log.LinkOverhead, which counts in proportion to the evictable part of each segment.
+func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, shards []*shard) {
 	var live int64
 	for _, st := range segments {
-		live += st.LiveBytes
+		live += st.LiveBytes + overhead[st.ID]
 	}
 	limit := b.shared.retention(b, live, b.bytes)
 	b.over.Store(b.bytes > 0 && live > limit)
@@ -253,8 +254,10 @@ func (b *budget) update(segments []log.SegmentStat, shards []*shard) {
 	for _, s := range shards {
 		if usage := s.evictable.Load(); usage != nil {
 			for i, st := range segments {
-				evictable[i] += usage.segments[st.ID]
-				excess += usage.segments[st.ID]
+				bytes := usage.segments[st.ID]
+				bytes += int64(float64(overhead[st.ID]) * float64(bytes) / float64(max(st.LiveBytes, bytes, 1)))
+				evictable[i] += bytes
+				excess += bytes
 			}
 		}
 	}

@@ -22,6 +22,9 @@ func (rep *Replica) TierStatus() tier.Status {
 	return rep.tier.Status()
 }
 
+// AbsentObjects is tier.Manager.Absent. It needs Config.Bucket.
+func (rep *Replica) AbsentObjects(ctx context.Context) ([]string, error) { return rep.tier.Absent(ctx) }
+
 // listRemote returns the files for the remote segments of a backup's manifest, and the other
 // segments, which stay local until the backup is closed.
 func (b *Backup) listRemote(records *log.Log, m *log.Manifest) (local []log.SegmentMeta, files []BackupFile, err error) {
@@ -137,31 +140,30 @@ func (t tierReplica) commit(ctx context.Context, term uint64, command []byte) er
 func (t tierReplica) Separate(ctx context.Context, term uint64, run segment.Run) bool {
 	rep := t.rep
 	failed := func() bool { return rep.compactor.failedRecently(PartitionID(run.Partition), rep.clock.mono()) }
-	if rep.disk.low.Load() || rep.snapshots.Full() || rep.sent.Any() || !rep.FullyReplicated() || failed() {
+	if !t.mayCompact() || failed() {
 		return false
 	}
-	if !t.awaitMerge(ctx) || !rep.snapshots.ClaimMerge(rep.clock.mono()) {
+	if !rep.compactor.awaitMerge(ctx) || !rep.snapshots.ClaimMerge(rep.clock.mono()) {
 		return false
 	}
 	if rep.compactor.propose(ctx, term, log.CompactionStep{Partition: run.Partition, First: run.Base, End: run.End}) != nil {
 		rep.snapshots.ReleaseMerge()
 		return false
 	}
-	return t.awaitMerge(ctx) && !failed()
+	return rep.compactor.awaitMerge(ctx) && !failed()
 }
 
-// awaitMerge waits a few seconds for the pending compaction, and reports whether there is none.
-func (t tierReplica) awaitMerge(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, compactBurst)
-	defer cancel()
-	for t.rep.snapshots.MergePending(t.rep.clock.mono()) {
-		if ctx.Err() != nil {
-			return false
-		}
-		time.Sleep(retainPoll)
-	}
-	return true
+func (t tierReplica) Rewrite(ctx context.Context, term uint64, st log.SegmentStat) bool {
+	c := t.rep.compactor
+	return t.mayCompact() && c.download(ctx, st.SegmentMeta, st.LiveBytes) == nil && c.rewrite(ctx, term, st.ID, nil) == nil
 }
+
+func (t tierReplica) mayCompact() bool {
+	rep := t.rep
+	return !rep.disk.low.Load() && !rep.snapshots.Full() && !rep.sent.Any() && rep.FullyReplicated()
+}
+
+func (t tierReplica) Lost(d tier.Damage) { t.rep.losses.report(d) }
 
 func (t tierReplica) FetchFromPeer(ctx context.Context, id uint64) error {
 	return t.rep.fetcher.Fetch(ctx, id)

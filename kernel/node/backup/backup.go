@@ -54,7 +54,7 @@ type Request struct {
 // none was made meanwhile.
 type HoldCommits func(ctx context.Context, groups []uint32) (release func() bool)
 
-// Summary describes a complete backup.
+// Summary describes a backup whose manifest has been written.
 type Summary struct {
 	ID      string // unique among the backups of a cluster in a bucket; empty elsewhere
 	Cluster string
@@ -64,6 +64,15 @@ type Summary struct {
 	Files   int
 	Bytes   int64    // total size
 	Corrupt []string // segments that were already corrupt or missing at the source
+}
+
+// Incomplete returns an error with CodeCorrupt if the backup lacks records.
+func (s Summary) Incomplete() error {
+	if len(s.Corrupt) == 0 {
+		return nil
+	}
+	return kernel.Errorf(kernel.CodeCorrupt, "", "", "the backup is incomplete: %d segments, such as %s, were already corrupt or missing in the cluster; "+
+		"`trivium restore --accept-loss` restores the rest", len(s.Corrupt), path.Base(s.Corrupt[0]))
 }
 
 // Report describes a backup that has just been written.
@@ -126,7 +135,8 @@ type job struct {
 	meter     meter
 }
 
-// Write creates a backup. Errors have a kernel code.
+// Write creates a backup. Errors have a kernel code. A backup that lacks records is kept, and returned
+// with the error of Summary.Incomplete.
 func (n *Source) Write(ctx context.Context, request Request) (Report, error) {
 	b := &job{ctx: ctx, node: n, fs: n.FS, request: request, meter: meter{ctx: ctx, rate: request.Rate, report: request.Progress}}
 	b.manifest = backupManifest{
@@ -149,8 +159,12 @@ func (n *Source) Write(ctx context.Context, request Request) (Report, error) {
 	}
 	r := b.report
 	r.Summary = b.manifest.summary()
+	if err := r.Incomplete(); err != nil {
+		n.Log.Error().Stringer("to", b.to).Strs("segments", r.Corrupt).Msg("backup lacks segments that are corrupt or missing; it is kept, but counts as failed")
+		return r, err
+	}
 	n.Log.Info().Stringer("to", b.to).Int("files", r.Files).Int64("bytes", r.Bytes).Int64("linked", r.Linked).Int64("stored", r.Stored).
-		Stringer("took", r.Took).Strs("corrupt", r.Corrupt).Msg("backup complete")
+		Stringer("took", r.Took).Msg("backup complete")
 	return r, nil
 }
 
@@ -217,7 +231,9 @@ func (b *job) run() error {
 	for i, r := range replicas {
 		h := r.header()
 		m.Groups = append(m.Groups, backupGroup{ids[i], h.Checkpoint, h.Last, h.Term})
-		m.Corrupt = append(m.Corrupt, h.Missing...)
+		for _, name := range h.Missing {
+			m.Corrupt = append(m.Corrupt, path.Join(datadir.GroupDir(ids[i]), "segments", name))
+		}
 		b.meter.total += h.Bytes
 	}
 	for _, in := range created {
@@ -358,7 +374,7 @@ func (b *job) reuse(f backupFile) bool {
 // later backups do not reuse it.
 func (b *job) markCorrupt(f *backupFile) {
 	f.Segment = 0
-	b.manifest.Corrupt = append(b.manifest.Corrupt, path.Base(f.Name))
+	b.manifest.Corrupt = append(b.manifest.Corrupt, f.Name)
 }
 
 // add stores a file and adds it to the manifest.

@@ -90,6 +90,7 @@ func (b bucket) files(ctx context.Context) (map[objectstore.Checksum]int64, erro
 // prune deletes all but the newest keep backups, and then the files that the remaining ones do
 // not list. No backup may run meanwhile; checkLock is called before each deletion to ensure that.
 // If the manifest of a kept backup is unreadable, it deletes no file.
+// It never deletes the newest complete backup.
 func (b bucket) prune(ctx context.Context, keep int, checkLock func(context.Context) error) error {
 	remove := func(key string) error {
 		if err := checkLock(ctx); err != nil {
@@ -105,19 +106,33 @@ func (b bucket) prune(ctx context.Context, keep int, checkLock func(context.Cont
 	if err != nil {
 		return err
 	}
-	for ; len(backups) > keep; backups = backups[1:] {
-		if err := remove(b.manifestKey(backups[0].id)); err != nil {
+	complete := false // among the kept backups
+	var invalid error
+	for i, at := range slices.Backward(backups) {
+		recent := len(backups)-i <= keep
+		if recent || !complete {
+			m, err := b.manifest(ctx, at.id)
+			switch {
+			case errors.Is(err, ErrBackup) && recent:
+				invalid = err
+				continue
+			case errors.Is(err, ErrBackup):
+			case err != nil:
+				return err
+			case recent || len(m.Corrupt) == 0:
+				complete = complete || len(m.Corrupt) == 0
+				for _, f := range m.Files {
+					delete(unused, f.Sum)
+				}
+				continue
+			}
+		}
+		if err := remove(b.manifestKey(at.id)); err != nil {
 			return err
 		}
 	}
-	for _, kept := range backups {
-		m, err := b.manifest(ctx, kept.id)
-		if err != nil {
-			return err
-		}
-		for _, f := range m.Files {
-			delete(unused, f.Sum)
-		}
+	if invalid != nil {
+		return invalid
 	}
 	for sum := range unused {
 		if err := remove(b.fileKey(sum)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/node/backup/backuppb"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/objectstore/objectstoretest"
@@ -148,6 +149,32 @@ func TestPruneKeepsWhatKeptBackupsNeed(t *testing.T) {
 	}
 }
 
+func TestIncompleteBackupsDoNotReplaceTheLastCompleteOne(t *testing.T) {
+	store := objectstoretest.NewMemory()
+	backUp(t, store, "old")
+	backUp(t, store, "complete")
+	for _, content := range []string{"first", "second"} {
+		b := startJob(t, store, Request{Bucket: true})
+		addSegments(t, b, content)
+		b.markCorrupt(new(segmentFile("lost")))
+		must(t, commit(b))
+	}
+	must(t, bucket{store, "c"}.prune(t.Context(), 1, locked))
+	wantFiles(t, store, "complete", "second")
+}
+
+func TestScheduleRepeatsAnIncompleteBackupOnlyAfterItsInterval(t *testing.T) {
+	s := NewService(Config{Schedule: Schedule{Interval: time.Hour}})
+	begun := time.UnixMilli(1 << 40)
+	s.lock.now = func() time.Time { return begun }
+	state := &backuppb.State{Running: &backuppb.Run{Begun: begun.UnixMilli()}}
+	stored := &Report{Summary: Summary{ID: "id", Corrupt: []string{"lost"}}}
+	s.lock.end(state, stored, stored.Incomplete())
+	if next := s.next(state); state.Success != nil || state.Failures != 1 || !next.Equal(begun.Add(time.Hour)) {
+		t.Errorf("the state is %v and the next backup is at %v, want one failure and an hour after %v", state, next, begun)
+	}
+}
+
 func TestBackupIsNotCompletedWithoutItsFilesOrTheLock(t *testing.T) {
 	store := objectstoretest.NewMemory()
 	b := startJob(t, store, Request{Bucket: true})
@@ -194,7 +221,7 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 		openLocal := func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("local")), nil }
 		must(t, b.addRemoteSegment(segmentFile("local"), "c/segments/1/local", openLocal))
 		must(t, commit(b))
-		if want := []string{"damaged", "lost"}; !slices.Equal(b.manifest.Corrupt, want) || len(b.manifest.Files) != 3 {
+		if want := []string{"group-1/segments/damaged", "group-1/segments/lost"}; !slices.Equal(b.manifest.Corrupt, want) || len(b.manifest.Files) != 3 {
 			t.Errorf("backup to %v: got the corrupt segments %q and %d files, want %q and 3", b.to, b.manifest.Corrupt, len(b.manifest.Files), want)
 		}
 	}

@@ -102,25 +102,29 @@ func (l *bucketLock) check(ctx context.Context) error {
 	return nil
 }
 
-// release records the outcome and frees the lock, if this process still has it. A complete backup
-// can have a failure too.
-func (l *bucketLock) release(ctx context.Context, success *Report, failure error) error {
+// release records the outcome and frees the lock, if this process still has it. A backup that
+// was stored can have a failure too, and is a success only if it is complete.
+func (l *bucketLock) release(ctx context.Context, stored *Report, failure error) error {
 	return l.update(ctx, func(_ *catalog.State, state *backuppb.State) {
 		if l.mine(state) {
-			l.end(state, success, failure)
+			l.end(state, stored, failure)
 		}
 	})
 }
 
-func (l *bucketLock) end(state *backuppb.State, success *Report, failure error) {
+func (l *bucketLock) end(state *backuppb.State, stored *Report, failure error) {
 	run := state.Running
 	state.Running = nil
 	now := l.now().UnixMilli()
-	if success != nil {
-		state.Success = &backuppb.Run{Node: run.Node, Begun: run.Begun, Ended: now, Id: success.ID, Bytes: success.Bytes, Stored: success.Stored}
+	complete := stored != nil && stored.Incomplete() == nil
+	if complete {
+		state.Success = &backuppb.Run{Node: run.Node, Begun: run.Begun, Ended: now, Id: stored.ID, Bytes: stored.Bytes, Stored: stored.Stored}
 	}
 	if failure != nil {
 		state.Failure = &backuppb.Run{Node: run.Node, Begun: run.Begun, Ended: now, Error: []byte(failure.Error())}
+		if stored != nil && !complete {
+			state.Failure.Id = stored.ID
+		}
 		state.Failures++
 	}
 }

@@ -120,6 +120,11 @@ func (m *backupManifest) check() error {
 			return fmt.Errorf("%w: invalid manifest entry %q of %d bytes", ErrBackup, f.Name, f.Size)
 		}
 	}
+	for _, name := range m.Corrupt {
+		if !inDataDir(name) {
+			return fmt.Errorf("%w: invalid name %q of a corrupt segment", ErrBackup, name)
+		}
+	}
 	return nil
 }
 

@@ -33,7 +33,7 @@ func (b *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.Re
 	// An object that the cluster cannot have deleted yet is lost. Otherwise the backup was too slow
 	// and fails; the next one to the bucket gets further, because it reuses the stored files.
 	if errors.Is(err, objectstore.ErrNotFound) && b.node.Now().Sub(b.manifest.Begun) < b.node.DeleteDelay/2 {
-		b.manifest.Corrupt = append(b.manifest.Corrupt, path.Base(f.Name))
+		b.manifest.Corrupt = append(b.manifest.Corrupt, f.Name)
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("copy %s: %w", f.Name, err)

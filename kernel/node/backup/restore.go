@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
@@ -14,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -33,6 +35,8 @@ type Target struct {
 	Objects objectstore.Store
 	// Progress, if not nil, is called with the bytes copied and their total.
 	Progress func(done, total int64)
+	// AcceptLoss restores an incomplete backup. The node then gives up the records that it lacks.
+	AcceptLoss bool
 	// Adjust, if not nil, returns changes to the restored catalog.
 	Adjust func(*catalog.State) []catalog.Op
 	Now    func() time.Time // nil means time.Now
@@ -50,13 +54,16 @@ type restoreJob struct {
 // Restore creates the data directory of a new single-node cluster from a backup, verifying each
 // file's checksum, and returns the new cluster's ID. The directory is left empty after an error.
 // Errors match ErrBackup, ErrNoBackup, ErrNotEmpty, version.ErrUnsupported or datadir.ErrLocked, or
-// are I/O errors.
+// are I/O errors or that of Summary.Incomplete.
 func Restore(ctx context.Context, origin Origin, to Target) (s Summary, clusterID string, err error) {
 	from, err := origin(ctx)
 	if err != nil {
 		return s, "", err
 	}
 	defer from.close()
+	if err := from.manifest.summary().Incomplete(); err != nil && !to.AcceptLoss {
+		return s, "", err
+	}
 	if err := checkEmpty(to.FS, to.Dir); err != nil {
 		return s, "", err
 	}
@@ -116,11 +123,16 @@ func (r *restoreJob) run() error {
 			dirs[dir] = true
 		}
 		restore := r.file
-		if f.Object != "" && r.Objects != nil {
+		if f.Object != "" && r.Objects != nil && !slices.Contains(r.from.manifest.Corrupt, f.Name) {
 			restore = r.remoteSegment
 		}
 		if err := retryOutage(&r.meter, func() error { return restore(f) }); err != nil {
 			return err
+		}
+	}
+	for _, name := range r.from.manifest.Corrupt {
+		if err := log.MarkLost(r.FS, path.Join(r.Dir, name)); err != nil {
+			return fmt.Errorf("data directory: %w", err)
 		}
 	}
 	for dir := range dirs {
@@ -181,7 +193,11 @@ func (r *restoreJob) changes(state *catalog.State) []catalog.Op {
 	if r.Now != nil {
 		now = r.Now
 	}
-	ops := []catalog.Op{state.AddRestore(r.from.manifest.Begun.UnixMilli(), now().UnixMilli())}
+	location := catalog.PutValue{Key: catalog.ObjectLocationKey}
+	if len(r.objects) > 0 {
+		location.Value = []byte(r.Objects.Location())
+	}
+	ops := []catalog.Op{location, state.AddRestore(r.from.manifest.Begun.UnixMilli(), now().UnixMilli())}
 	if r.Adjust != nil {
 		ops = append(ops, r.Adjust(state)...)
 	}

@@ -85,15 +85,15 @@ func (s *Service) writeBucket(ctx, recording context.Context, request Request) (
 	request.checkLock = s.lock.check
 	report, err := s.cfg.Write(ctx, request)
 	failure := err
-	var success *Report
-	if err == nil {
-		success = &report
+	var stored *Report
+	if err == nil || report.Incomplete() != nil {
+		stored = &report
 		if err := (bucket{s.cfg.Objects, s.cfg.Cluster}).prune(ctx, s.cfg.Schedule.Keep, s.lock.check); err != nil {
-			failure = fmt.Errorf("the backup is complete, but older ones were not deleted: %w", err)
+			failure = cmp.Or(failure, fmt.Errorf("the backup is complete, but older ones were not deleted: %w", err))
 			s.cfg.Logger.Error().Err(err).Msg("failed to delete old backups; the next backup tries again")
 		}
 	}
-	if err := s.lock.release(recording, success, failure); err != nil && recording.Err() == nil {
+	if err := s.lock.release(recording, stored, failure); err != nil && recording.Err() == nil {
 		s.cfg.Logger.Warn().Err(err).Msg("failed to record the outcome of a backup; it counts as interrupted")
 	}
 	return report, err
@@ -131,7 +131,7 @@ func (s *Service) runIfDue(ctx context.Context) {
 		return // another node was first, or the next tick tries again
 	}
 	request := Request{Bucket: true, Rate: s.cfg.Schedule.Rate, holdCommits: s.cfg.HoldCommits}
-	if _, err := s.writeBucket(ctx, ctx, request); err != nil && ctx.Err() == nil {
+	if r, err := s.writeBucket(ctx, ctx, request); err != nil && r.Incomplete() == nil && ctx.Err() == nil {
 		s.cfg.Logger.Error().Err(err).Stringer("retry_in", min(s.cfg.Schedule.Interval, failurePause)).Msg("the scheduled backup failed")
 	}
 }
@@ -139,8 +139,12 @@ func (s *Service) runIfDue(ctx context.Context) {
 // next returns when the next scheduled backup is due, which may be long ago.
 func (s *Service) next(state *backuppb.State) time.Time {
 	interval := s.cfg.Schedule.Interval
+	begun := state.Success.GetBegun()
+	if state.Failure.GetId() != "" { // an earlier repeat would lack the same segments
+		begun = max(begun, state.Failure.Begun)
+	}
 	return time.UnixMilli(max(
-		state.Success.GetBegun()+interval.Milliseconds(),
+		begun+interval.Milliseconds(),
 		state.Failure.GetEnded()+min(interval, failurePause).Milliseconds(),
 	))
 }

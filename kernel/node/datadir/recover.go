@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/keyfile"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -349,10 +350,15 @@ func (r *recovery) takeOut(dir string) error {
 	return errors.Join(err, r.fs.SyncDir(dir), r.fs.SyncDir(to))
 }
 
-// segments reports the records lost in corrupt segments and moves unusable files aside.
+// segments reports the records lost in corrupt segments, marks them as lost and moves unusable files aside.
 func (r *recovery) segments(id uint32, bad []store.BadSegment, names *catalog.State) error {
 	for _, s := range bad {
 		r.found(s.File, s.Err.Error(), lostIn(s, names))
+		if r.work == r.dir {
+			if err := log.MarkLost(r.fs, s.File); err != nil {
+				return err
+			}
+		}
 		if s.Gone && r.work == r.dir && !errors.Is(s.Err, fs.ErrNotExist) {
 			to := path.Join(r.out.Aside, GroupDir(id), "segments")
 			if err := errors.Join(r.fs.MkdirAll(to), segment.Rename(r.fs, s.File, path.Join(to, path.Base(s.File))), r.fs.SyncDir(to), r.fs.SyncDir(path.Dir(s.File))); err != nil {

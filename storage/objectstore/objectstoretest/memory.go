@@ -202,3 +202,6 @@ func (m *Memory) Copy(ctx context.Context, from, to string) error {
 	}
 	return err
 }
+
+// Location implements objectstore.Store.
+func (m *Memory) Location() string { return "memory/" }

@@ -71,6 +71,9 @@ func New(c Config) (*Store, error) {
 	return s, nil
 }
 
+// Location implements objectstore.Store. It omits the endpoint, because a server has many names.
+func (s *Store) Location() string { return s.bucket + "/" + s.prefix }
+
 // ParseEndpoint checks the URL of a server. The error does not repeat it, as it may hold a password.
 func ParseEndpoint(text string) (*url.URL, error) {
 	u, err := url.Parse(text)

@@ -168,7 +168,7 @@ groups:
           severity: critical
         annotations:
           summary: "Data group {{ $labels.data_group }} has a damaged object without an intact copy"
-          description: Readers of the damaged messages wait. Run trivium tiered-storage status for the object's key.
+          description: Readers of the damaged messages wait. Run trivium tiered-storage status for their queues and offsets.
 
       - alert: TriviumCorruption
         expr: |

@@ -383,4 +383,4 @@ tests:
           - exp_labels: {job: trivium, instance: n2, data_group: "1", severity: critical}
             exp_annotations:
               summary: Data group 1 has a damaged object without an intact copy
-              description: Readers of the damaged messages wait. Run trivium tiered-storage status for the object's key.
+              description: Readers of the damaged messages wait. Run trivium tiered-storage status for their queues and offsets.

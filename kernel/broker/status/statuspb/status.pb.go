@@ -27,6 +27,187 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type LossesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Accept        bool                   `protobuf:"varint,1,opt,name=accept,proto3" json:"accept,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LossesRequest) Reset() {
+	*x = LossesRequest{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LossesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LossesRequest) ProtoMessage() {}
+
+func (x *LossesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LossesRequest.ProtoReflect.Descriptor instead.
+func (*LossesRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *LossesRequest) GetAccept() bool {
+	if x != nil {
+		return x.Accept
+	}
+	return false
+}
+
+type LossList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Losses        []*Loss                `protobuf:"bytes,1,rep,name=losses,proto3" json:"losses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LossList) Reset() {
+	*x = LossList{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LossList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LossList) ProtoMessage() {}
+
+func (x *LossList) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LossList.ProtoReflect.Descriptor instead.
+func (*LossList) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *LossList) GetLosses() []*Loss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+// Loss is store.LostRecords.
+type Loss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Object        []byte                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,3,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition     int32                  `protobuf:"varint,4,opt,name=partition,proto3" json:"partition,omitempty"`
+	First         int64                  `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`
+	Last          int64                  `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`
+	Count         int64                  `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Loss) Reset() {
+	*x = Loss{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Loss) ProtoMessage() {}
+
+func (x *Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Loss.ProtoReflect.Descriptor instead.
+func (*Loss) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Loss) GetObject() []byte {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *Loss) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *Loss) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *Loss) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Loss) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *Loss) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *Loss) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // Measure holds an object's counts and their rates per second, both indexed by
 // statuspb.Counter. Missing elements are zero.
 type Measure struct {
@@ -41,7 +222,7 @@ type Measure struct {
 
 func (x *Measure) Reset() {
 	*x = Measure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -53,7 +234,7 @@ func (x *Measure) String() string {
 func (*Measure) ProtoMessage() {}
 
 func (x *Measure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -66,7 +247,7 @@ func (x *Measure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Measure.ProtoReflect.Descriptor instead.
 func (*Measure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{0}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Measure) GetCounts() []int64 {
@@ -100,7 +281,7 @@ type ShareGroupsRequest struct {
 
 func (x *ShareGroupsRequest) Reset() {
 	*x = ShareGroupsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -112,7 +293,7 @@ func (x *ShareGroupsRequest) String() string {
 func (*ShareGroupsRequest) ProtoMessage() {}
 
 func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -125,7 +306,7 @@ func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ShareGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{1}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ShareGroupsRequest) GetGroups() []*datagrouppb.ShareGroup {
@@ -155,7 +336,7 @@ type Detail struct {
 
 func (x *Detail) Reset() {
 	*x = Detail{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -167,7 +348,7 @@ func (x *Detail) String() string {
 func (*Detail) ProtoMessage() {}
 
 func (x *Detail) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -180,7 +361,7 @@ func (x *Detail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detail.ProtoReflect.Descriptor instead.
 func (*Detail) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Detail) GetBacklog() bool {
@@ -221,7 +402,7 @@ type ShareGroupList struct {
 
 func (x *ShareGroupList) Reset() {
 	*x = ShareGroupList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -233,7 +414,7 @@ func (x *ShareGroupList) String() string {
 func (*ShareGroupList) ProtoMessage() {}
 
 func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -246,7 +427,7 @@ func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupList.ProtoReflect.Descriptor instead.
 func (*ShareGroupList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ShareGroupList) GetGroups() []*ShareGroup {
@@ -267,6 +448,7 @@ type ShareGroup struct {
 	Progress      []*datagrouppb.Progress `protobuf:"bytes,6,rep,name=progress,proto3" json:"progress,omitempty"`
 	Consumers     []*ConsumerState        `protobuf:"bytes,7,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	Route         *Route                  `protobuf:"bytes,8,opt,name=route,proto3" json:"route,omitempty"`
+	Blocked       bool                    `protobuf:"varint,40,opt,name=blocked,proto3" json:"blocked,omitempty"` // it has records ahead that have no intact copy
 	Transaction   *Transaction            `protobuf:"bytes,30,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -274,7 +456,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +468,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,7 +481,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ShareGroup) GetMeasure() *Measure {
@@ -365,6 +547,13 @@ func (x *ShareGroup) GetRoute() *Route {
 	return nil
 }
 
+func (x *ShareGroup) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
 func (x *ShareGroup) GetTransaction() *Transaction {
 	if x != nil {
 		return x.Transaction
@@ -387,7 +576,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +588,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +601,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Transaction) GetProducerId() int64 {
@@ -472,7 +661,7 @@ type QueuePoint struct {
 
 func (x *QueuePoint) Reset() {
 	*x = QueuePoint{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -484,7 +673,7 @@ func (x *QueuePoint) String() string {
 func (*QueuePoint) ProtoMessage() {}
 
 func (x *QueuePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -497,7 +686,7 @@ func (x *QueuePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePoint.ProtoReflect.Descriptor instead.
 func (*QueuePoint) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *QueuePoint) GetTime() int64 {
@@ -553,7 +742,7 @@ type BacklogSize struct {
 
 func (x *BacklogSize) Reset() {
 	*x = BacklogSize{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -565,7 +754,7 @@ func (x *BacklogSize) String() string {
 func (*BacklogSize) ProtoMessage() {}
 
 func (x *BacklogSize) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -578,7 +767,7 @@ func (x *BacklogSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogSize.ProtoReflect.Descriptor instead.
 func (*BacklogSize) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BacklogSize) GetBytes() int64 {
@@ -611,7 +800,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -623,7 +812,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -636,7 +825,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConsumerState) GetConnection() uint64 {
@@ -701,7 +890,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +902,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +915,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Route) GetRouted() uint64 {
@@ -766,7 +955,7 @@ type TopicsRequest struct {
 
 func (x *TopicsRequest) Reset() {
 	*x = TopicsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +967,7 @@ func (x *TopicsRequest) String() string {
 func (*TopicsRequest) ProtoMessage() {}
 
 func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +980,7 @@ func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicsRequest.ProtoReflect.Descriptor instead.
 func (*TopicsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TopicsRequest) GetIds() [][]byte {
@@ -811,7 +1000,7 @@ type TopicList struct {
 
 func (x *TopicList) Reset() {
 	*x = TopicList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +1012,7 @@ func (x *TopicList) String() string {
 func (*TopicList) ProtoMessage() {}
 
 func (x *TopicList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +1025,7 @@ func (x *TopicList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicList.ProtoReflect.Descriptor instead.
 func (*TopicList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TopicList) GetTopics() []*Topic {
@@ -857,7 +1046,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1058,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1071,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Topic) GetMeasure() *Measure {
@@ -917,7 +1106,7 @@ type Bounds struct {
 
 func (x *Bounds) Reset() {
 	*x = Bounds{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1118,7 @@ func (x *Bounds) String() string {
 func (*Bounds) ProtoMessage() {}
 
 func (x *Bounds) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1131,7 @@ func (x *Bounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bounds.ProtoReflect.Descriptor instead.
 func (*Bounds) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Bounds) GetStart() int64 {
@@ -970,7 +1159,7 @@ type BacklogRequest struct {
 
 func (x *BacklogRequest) Reset() {
 	*x = BacklogRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1171,7 @@ func (x *BacklogRequest) String() string {
 func (*BacklogRequest) ProtoMessage() {}
 
 func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1184,7 @@ func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogRequest.ProtoReflect.Descriptor instead.
 func (*BacklogRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BacklogRequest) GetTopic() []byte {
@@ -1034,7 +1223,7 @@ type ConnectionsRequest struct {
 
 func (x *ConnectionsRequest) Reset() {
 	*x = ConnectionsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1235,7 @@ func (x *ConnectionsRequest) String() string {
 func (*ConnectionsRequest) ProtoMessage() {}
 
 func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1248,7 @@ func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ConnectionsRequest) GetIds() []uint64 {
@@ -1113,7 +1302,7 @@ type ConnectionList struct {
 
 func (x *ConnectionList) Reset() {
 	*x = ConnectionList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1314,7 @@ func (x *ConnectionList) String() string {
 func (*ConnectionList) ProtoMessage() {}
 
 func (x *ConnectionList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1327,7 @@ func (x *ConnectionList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionList.ProtoReflect.Descriptor instead.
 func (*ConnectionList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConnectionList) GetConnections() []*Connection {
@@ -1178,7 +1367,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1379,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1392,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Connection) GetId() uint64 {
@@ -1363,7 +1552,7 @@ type Address struct {
 
 func (x *Address) Reset() {
 	*x = Address{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1375,7 +1564,7 @@ func (x *Address) String() string {
 func (*Address) ProtoMessage() {}
 
 func (x *Address) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1388,7 +1577,7 @@ func (x *Address) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Address.ProtoReflect.Descriptor instead.
 func (*Address) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Address) GetHost() string {
@@ -1417,7 +1606,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1618,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1631,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TLS) GetVersion() string {
@@ -1489,7 +1678,7 @@ type Channel struct {
 
 func (x *Channel) Reset() {
 	*x = Channel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1690,7 @@ func (x *Channel) String() string {
 func (*Channel) ProtoMessage() {}
 
 func (x *Channel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1703,7 @@ func (x *Channel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Channel.ProtoReflect.Descriptor instead.
 func (*Channel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Channel) GetNumber() int32 {
@@ -1583,7 +1772,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1784,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1797,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
@@ -1682,7 +1871,7 @@ type ClientEventsRequest struct {
 
 func (x *ClientEventsRequest) Reset() {
 	*x = ClientEventsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1694,7 +1883,7 @@ func (x *ClientEventsRequest) String() string {
 func (*ClientEventsRequest) ProtoMessage() {}
 
 func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1707,7 +1896,7 @@ func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventsRequest.ProtoReflect.Descriptor instead.
 func (*ClientEventsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ClientEventsRequest) GetTenant() []byte {
@@ -1761,7 +1950,7 @@ type ClientEventList struct {
 
 func (x *ClientEventList) Reset() {
 	*x = ClientEventList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +1962,7 @@ func (x *ClientEventList) String() string {
 func (*ClientEventList) ProtoMessage() {}
 
 func (x *ClientEventList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +1975,7 @@ func (x *ClientEventList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventList.ProtoReflect.Descriptor instead.
 func (*ClientEventList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ClientEventList) GetEvents() []*ClientEvent {
@@ -1815,7 +2004,7 @@ type ClientEvent struct {
 
 func (x *ClientEvent) Reset() {
 	*x = ClientEvent{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +2016,7 @@ func (x *ClientEvent) String() string {
 func (*ClientEvent) ProtoMessage() {}
 
 func (x *ClientEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1840,7 +2029,7 @@ func (x *ClientEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEvent.ProtoReflect.Descriptor instead.
 func (*ClientEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ClientEvent) GetTime() int64 {
@@ -1923,7 +2112,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2124,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2137,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -1976,7 +2165,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2177,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2190,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -2037,7 +2226,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2238,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2251,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -2096,7 +2285,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2297,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2310,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -2142,7 +2331,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2343,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2356,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -2204,7 +2393,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2216,7 +2405,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2229,7 +2418,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -2259,7 +2448,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2460,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2473,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -2329,7 +2518,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2341,7 +2530,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2354,7 +2543,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Traffic) GetNode() string {
@@ -2401,7 +2590,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2413,7 +2602,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2426,7 +2615,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -2503,7 +2692,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2704,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2717,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -2653,7 +2842,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2665,7 +2854,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2678,7 +2867,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -2699,7 +2888,19 @@ var File_kernel_broker_status_statuspb_status_proto protoreflect.FileDescriptor
 
 const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\n" +
-	"*kernel/broker/status/statuspb/status.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\x1a\x1ckernel/kernelpb/kernel.proto\x1a9kernel/protocolstate/mqtt/session/sessionpb/listing.proto\x1a\x1fmetasvc/catalogpb/catalog.proto\"V\n" +
+	"*kernel/broker/status/statuspb/status.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\x1a\x1ckernel/kernelpb/kernel.proto\x1a9kernel/protocolstate/mqtt/session/sessionpb/listing.proto\x1a\x1fmetasvc/catalogpb/catalog.proto\"'\n" +
+	"\rLossesRequest\x12\x16\n" +
+	"\x06accept\x18\x01 \x01(\bR\x06accept\"8\n" +
+	"\bLossList\x12,\n" +
+	"\x06losses\x18\x01 \x03(\v2\x14.trivium.status.LossR\x06losses\"\xaa\x01\n" +
+	"\x04Loss\x12\x16\n" +
+	"\x06object\x18\x01 \x01(\fR\x06object\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x14\n" +
+	"\x05topic\x18\x03 \x01(\fR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x04 \x01(\x05R\tpartition\x12\x14\n" +
+	"\x05first\x18\x05 \x01(\x03R\x05first\x12\x12\n" +
+	"\x04last\x18\x06 \x01(\x03R\x04last\x12\x14\n" +
+	"\x05count\x18\a \x01(\x03R\x05count\"V\n" +
 	"\aMeasure\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x03R\x06counts\x12\x14\n" +
 	"\x05rates\x18\x02 \x03(\x01R\x05rates\x12\x1d\n" +
@@ -2714,7 +2915,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\x12\x18\n" +
 	"\ahistory\x18\x0f \x01(\bR\ahistory\"D\n" +
 	"\x0eShareGroupList\x122\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\x8f\x04\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\xa9\x04\n" +
 	"\n" +
 	"ShareGroup\x121\n" +
 	"\ameasure\x18\x01 \x01(\v2\x17.trivium.status.MeasureR\ameasure\x12%\n" +
@@ -2726,7 +2927,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\ahistory\x18\x14 \x03(\v2\x1a.trivium.status.QueuePointR\ahistory\x127\n" +
 	"\bprogress\x18\x06 \x03(\v2\x1b.trivium.datagroup.ProgressR\bprogress\x12;\n" +
 	"\tconsumers\x18\a \x03(\v2\x1d.trivium.status.ConsumerStateR\tconsumers\x12+\n" +
-	"\x05route\x18\b \x01(\v2\x15.trivium.status.RouteR\x05route\x12=\n" +
+	"\x05route\x18\b \x01(\v2\x15.trivium.status.RouteR\x05route\x12\x18\n" +
+	"\ablocked\x18( \x01(\bR\ablocked\x12=\n" +
 	"\vtransaction\x18\x1e \x01(\v2\x1b.trivium.status.TransactionR\vtransactionB\r\n" +
 	"\v_active_tag\"\xca\x01\n" +
 	"\vTransaction\x12\x1f\n" +
@@ -2937,11 +3139,12 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"Y\n" +
 	"\bListener\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x121\n" +
-	"\aaddress\x18\x02 \x01(\v2\x17.trivium.status.AddressR\aaddress2\xe7\x01\n" +
+	"\aaddress\x18\x02 \x01(\v2\x17.trivium.status.AddressR\aaddress2\xaa\x02\n" +
 	"\x06Leader\x12Q\n" +
 	"\vShareGroups\x12\".trivium.status.ShareGroupsRequest\x1a\x1e.trivium.status.ShareGroupList\x12B\n" +
 	"\x06Topics\x12\x1d.trivium.status.TopicsRequest\x1a\x19.trivium.status.TopicList\x12F\n" +
-	"\aBacklog\x12\x1e.trivium.status.BacklogRequest\x1a\x1b.trivium.status.BacklogSize2\xd6\x04\n" +
+	"\aBacklog\x12\x1e.trivium.status.BacklogRequest\x1a\x1b.trivium.status.BacklogSize\x12A\n" +
+	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList2\xd6\x04\n" +
 	"\aProcess\x12Q\n" +
 	"\vConnections\x12\".trivium.status.ConnectionsRequest\x1a\x1e.trivium.status.ConnectionList\x12F\n" +
 	"\x0fCloseConnection\x12\x1c.trivium.status.CloseRequest\x1a\x15.trivium.kernel.Empty\x12B\n" +
@@ -2964,122 +3167,128 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
-	(*Measure)(nil),                      // 0: trivium.status.Measure
-	(*ShareGroupsRequest)(nil),           // 1: trivium.status.ShareGroupsRequest
-	(*Detail)(nil),                       // 2: trivium.status.Detail
-	(*ShareGroupList)(nil),               // 3: trivium.status.ShareGroupList
-	(*ShareGroup)(nil),                   // 4: trivium.status.ShareGroup
-	(*Transaction)(nil),                  // 5: trivium.status.Transaction
-	(*QueuePoint)(nil),                   // 6: trivium.status.QueuePoint
-	(*BacklogSize)(nil),                  // 7: trivium.status.BacklogSize
-	(*ConsumerState)(nil),                // 8: trivium.status.ConsumerState
-	(*Route)(nil),                        // 9: trivium.status.Route
-	(*TopicsRequest)(nil),                // 10: trivium.status.TopicsRequest
-	(*TopicList)(nil),                    // 11: trivium.status.TopicList
-	(*Topic)(nil),                        // 12: trivium.status.Topic
-	(*Bounds)(nil),                       // 13: trivium.status.Bounds
-	(*BacklogRequest)(nil),               // 14: trivium.status.BacklogRequest
-	(*ConnectionsRequest)(nil),           // 15: trivium.status.ConnectionsRequest
-	(*ConnectionList)(nil),               // 16: trivium.status.ConnectionList
-	(*Connection)(nil),                   // 17: trivium.status.Connection
-	(*Address)(nil),                      // 18: trivium.status.Address
-	(*TLS)(nil),                          // 19: trivium.status.TLS
-	(*Channel)(nil),                      // 20: trivium.status.Channel
-	(*Consumer)(nil),                     // 21: trivium.status.Consumer
-	(*ClientEventsRequest)(nil),          // 22: trivium.status.ClientEventsRequest
-	(*ClientEventList)(nil),              // 23: trivium.status.ClientEventList
-	(*ClientEvent)(nil),                  // 24: trivium.status.ClientEvent
-	(*CloseRequest)(nil),                 // 25: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 26: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 27: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 28: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 29: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 30: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 31: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 32: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 33: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 34: trivium.status.NodeFigures
-	(*Listener)(nil),                     // 35: trivium.status.Listener
-	nil,                                  // 36: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 37: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 38: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 39: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 40: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 41: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 42: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 43: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 44: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 45: trivium.session.SubscriberList
+	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
+	(*LossList)(nil),                     // 1: trivium.status.LossList
+	(*Loss)(nil),                         // 2: trivium.status.Loss
+	(*Measure)(nil),                      // 3: trivium.status.Measure
+	(*ShareGroupsRequest)(nil),           // 4: trivium.status.ShareGroupsRequest
+	(*Detail)(nil),                       // 5: trivium.status.Detail
+	(*ShareGroupList)(nil),               // 6: trivium.status.ShareGroupList
+	(*ShareGroup)(nil),                   // 7: trivium.status.ShareGroup
+	(*Transaction)(nil),                  // 8: trivium.status.Transaction
+	(*QueuePoint)(nil),                   // 9: trivium.status.QueuePoint
+	(*BacklogSize)(nil),                  // 10: trivium.status.BacklogSize
+	(*ConsumerState)(nil),                // 11: trivium.status.ConsumerState
+	(*Route)(nil),                        // 12: trivium.status.Route
+	(*TopicsRequest)(nil),                // 13: trivium.status.TopicsRequest
+	(*TopicList)(nil),                    // 14: trivium.status.TopicList
+	(*Topic)(nil),                        // 15: trivium.status.Topic
+	(*Bounds)(nil),                       // 16: trivium.status.Bounds
+	(*BacklogRequest)(nil),               // 17: trivium.status.BacklogRequest
+	(*ConnectionsRequest)(nil),           // 18: trivium.status.ConnectionsRequest
+	(*ConnectionList)(nil),               // 19: trivium.status.ConnectionList
+	(*Connection)(nil),                   // 20: trivium.status.Connection
+	(*Address)(nil),                      // 21: trivium.status.Address
+	(*TLS)(nil),                          // 22: trivium.status.TLS
+	(*Channel)(nil),                      // 23: trivium.status.Channel
+	(*Consumer)(nil),                     // 24: trivium.status.Consumer
+	(*ClientEventsRequest)(nil),          // 25: trivium.status.ClientEventsRequest
+	(*ClientEventList)(nil),              // 26: trivium.status.ClientEventList
+	(*ClientEvent)(nil),                  // 27: trivium.status.ClientEvent
+	(*CloseRequest)(nil),                 // 28: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 29: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 30: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 31: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 32: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 33: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 34: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 35: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 36: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 37: trivium.status.NodeFigures
+	(*Listener)(nil),                     // 38: trivium.status.Listener
+	nil,                                  // 39: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 40: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),       // 41: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 42: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 43: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 44: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil),   // 45: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),               // 46: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 47: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 48: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
-	38, // 0: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
-	2,  // 1: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
-	4,  // 2: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
-	0,  // 3: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
-	7,  // 4: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
-	6,  // 5: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	39, // 6: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
-	8,  // 7: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
-	9,  // 8: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
-	5,  // 9: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	39, // 10: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	40, // 11: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	40, // 12: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
-	12, // 13: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
-	0,  // 14: trivium.status.Topic.measure:type_name -> trivium.status.Measure
-	13, // 15: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
-	5,  // 16: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
-	17, // 17: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
-	18, // 18: trivium.status.Connection.remote:type_name -> trivium.status.Address
-	18, // 19: trivium.status.Connection.local:type_name -> trivium.status.Address
-	19, // 20: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	41, // 21: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
-	0,  // 22: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
-	20, // 23: trivium.status.Connection.channels:type_name -> trivium.status.Channel
-	21, // 24: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
-	0,  // 25: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	42, // 26: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	41, // 27: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
-	24, // 28: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
-	18, // 29: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	29, // 30: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	0,  // 31: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	32, // 32: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	33, // 33: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	36, // 34: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	37, // 35: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	35, // 36: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	18, // 37: trivium.status.Listener.address:type_name -> trivium.status.Address
-	0,  // 38: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	1,  // 39: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	10, // 40: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	14, // 41: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	15, // 42: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	25, // 43: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	26, // 44: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	43, // 45: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	30, // 46: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	43, // 47: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	22, // 48: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	44, // 49: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	3,  // 50: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	11, // 51: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	7,  // 52: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	16, // 53: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	43, // 54: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	27, // 55: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	28, // 56: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	31, // 57: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	34, // 58: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	23, // 59: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	45, // 60: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	50, // [50:61] is the sub-list for method output_type
-	39, // [39:50] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
+	41, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
+	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
+	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
+	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
+	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
+	42, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
+	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
+	8,  // 10: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
+	42, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	43, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	43, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	15, // 14: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
+	3,  // 15: trivium.status.Topic.measure:type_name -> trivium.status.Measure
+	16, // 16: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
+	8,  // 17: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
+	20, // 18: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
+	21, // 19: trivium.status.Connection.remote:type_name -> trivium.status.Address
+	21, // 20: trivium.status.Connection.local:type_name -> trivium.status.Address
+	22, // 21: trivium.status.Connection.tls:type_name -> trivium.status.TLS
+	44, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	3,  // 23: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
+	23, // 24: trivium.status.Connection.channels:type_name -> trivium.status.Channel
+	24, // 25: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
+	3,  // 26: trivium.status.Channel.measure:type_name -> trivium.status.Measure
+	45, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	44, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	27, // 29: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
+	21, // 30: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
+	32, // 31: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	3,  // 32: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	35, // 33: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	36, // 34: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	39, // 35: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	40, // 36: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	38, // 37: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	21, // 38: trivium.status.Listener.address:type_name -> trivium.status.Address
+	3,  // 39: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	4,  // 40: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	13, // 41: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	17, // 42: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	0,  // 43: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	18, // 44: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	28, // 45: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	29, // 46: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	46, // 47: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	33, // 48: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	46, // 49: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	25, // 50: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	47, // 51: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	6,  // 52: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	14, // 53: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	10, // 54: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	1,  // 55: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	19, // 56: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	46, // 57: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	30, // 58: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	31, // 59: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	34, // 60: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	37, // 61: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	26, // 62: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	48, // 63: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	52, // [52:64] is the sub-list for method output_type
+	40, // [40:52] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -3087,14 +3296,14 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 	if File_kernel_broker_status_statuspb_status_proto != nil {
 		return
 	}
-	file_kernel_broker_status_statuspb_status_proto_msgTypes[4].OneofWrappers = []any{}
+	file_kernel_broker_status_statuspb_status_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   38,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

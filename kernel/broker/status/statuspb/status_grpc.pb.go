@@ -26,6 +26,7 @@ const (
 	Leader_ShareGroups_FullMethodName = "/trivium.status.Leader/ShareGroups"
 	Leader_Topics_FullMethodName      = "/trivium.status.Leader/Topics"
 	Leader_Backlog_FullMethodName     = "/trivium.status.Leader/Backlog"
+	Leader_Losses_FullMethodName      = "/trivium.status.Leader/Losses"
 )
 
 // LeaderClient is the client API for Leader service.
@@ -38,6 +39,8 @@ type LeaderClient interface {
 	Topics(ctx context.Context, in *TopicsRequest, opts ...grpc.CallOption) (*TopicList, error)
 	// Backlog measures a partition from an offset on. It may read from disk.
 	Backlog(ctx context.Context, in *BacklogRequest, opts ...grpc.CallOption) (*BacklogSize, error)
+	// Losses lists the records that have no intact copy, or gives them up.
+	Losses(ctx context.Context, in *LossesRequest, opts ...grpc.CallOption) (*LossList, error)
 }
 
 type leaderClient struct {
@@ -78,6 +81,16 @@ func (c *leaderClient) Backlog(ctx context.Context, in *BacklogRequest, opts ...
 	return out, nil
 }
 
+func (c *leaderClient) Losses(ctx context.Context, in *LossesRequest, opts ...grpc.CallOption) (*LossList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LossList)
+	err := c.cc.Invoke(ctx, Leader_Losses_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LeaderServer is the server API for Leader service.
 // All implementations should embed UnimplementedLeaderServer
 // for forward compatibility.
@@ -88,6 +101,8 @@ type LeaderServer interface {
 	Topics(context.Context, *TopicsRequest) (*TopicList, error)
 	// Backlog measures a partition from an offset on. It may read from disk.
 	Backlog(context.Context, *BacklogRequest) (*BacklogSize, error)
+	// Losses lists the records that have no intact copy, or gives them up.
+	Losses(context.Context, *LossesRequest) (*LossList, error)
 }
 
 // UnimplementedLeaderServer should be embedded to have
@@ -105,6 +120,9 @@ func (UnimplementedLeaderServer) Topics(context.Context, *TopicsRequest) (*Topic
 }
 func (UnimplementedLeaderServer) Backlog(context.Context, *BacklogRequest) (*BacklogSize, error) {
 	return nil, status.Error(codes.Unimplemented, "method Backlog not implemented")
+}
+func (UnimplementedLeaderServer) Losses(context.Context, *LossesRequest) (*LossList, error) {
+	return nil, status.Error(codes.Unimplemented, "method Losses not implemented")
 }
 func (UnimplementedLeaderServer) testEmbeddedByValue() {}
 
@@ -180,6 +198,24 @@ func _Leader_Backlog_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Leader_Losses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LossesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LeaderServer).Losses(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Leader_Losses_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LeaderServer).Losses(ctx, req.(*LossesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Leader_ServiceDesc is the grpc.ServiceDesc for Leader service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -198,6 +234,10 @@ var Leader_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Backlog",
 			Handler:    _Leader_Backlog_Handler,
+		},
+		{
+			MethodName: "Losses",
+			Handler:    _Leader_Losses_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -69,6 +69,8 @@ restore:
   # A backup in the bucket, such as CLUSTER/latest, that fills an empty volume. It needs replicas: 1;
   # see docs/guides/backup.md.
   backup: ""
+  # Restores a backup that lacks segments.
+  acceptLoss: false
 
 # Sections of trivium.yaml. They override the chart's defaults.
 config:

@@ -115,19 +115,31 @@ func LastConsumerCommand(id ShareGroupID, consumer uint64) []byte {
 	return encodeCommand(cmdMark, &storepb.Mark{ShareGroup: uint64(id), LastConsumer: consumer})
 }
 
-// MergeCommand compacts up to snapshot.MaxMerge adjacent segments.
-func MergeCommand(ids []uint64) []byte {
-	return encodeCommand(cmdMerge, &storepb.Merge{Segments: ids})
+// MergeCommand compacts up to snapshot.MaxMerge adjacent segments, or one segment without its losses.
+func MergeCommand(ids []uint64, losses ...log.Loss) []byte {
+	c := &storepb.Merge{Segments: ids}
+	for _, loss := range losses {
+		encoded := &storepb.Merge_Loss{Partition: loss.Partition, Ranges: fromRanges(loss.Ranges)}
+		for _, page := range loss.Pages {
+			encoded.Pages = append(encoded.Pages, uint32(page))
+		}
+		c.Losses = append(c.Losses, encoded)
+	}
+	return encodeCommand(cmdMerge, c)
+}
+
+// fromRanges is the inverse of toRanges.
+func fromRanges(ranges []log.OffsetRange) (distances []uint64) {
+	var last int64
+	for _, r := range ranges {
+		distances = append(distances, uint64(r.First-last), uint64(r.Last-r.First))
+		last = r.Last
+	}
+	return distances
 }
 
 // CompactCommand runs one step of compaction by key or by offset.
 func CompactCommand(step log.CompactionStep) []byte {
-	var live []uint64
-	var last int64
-	for _, r := range step.Live {
-		live = append(live, uint64(r.First-last), uint64(r.Last-r.First))
-		last = r.Last
-	}
 	return encodeCommand(cmdCompact, &storepb.Compact{
 		Partition: step.Partition,
 		First:     step.First,
@@ -136,7 +148,7 @@ func CompactCommand(step log.CompactionStep) []byte {
 		Now:       step.Now,
 		Horizon:   step.Horizon,
 		ByOffset:  step.ByOffset,
-		Live:      live,
+		Live:      fromRanges(step.Live),
 	})
 }
 

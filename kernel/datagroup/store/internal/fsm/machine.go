@@ -58,7 +58,7 @@ type Machine struct {
 	sinceFlush    atomic.Int64
 	nextFlush     int64
 	flushDue      bool // requested by the current entry
-	mergeDue      []uint64
+	mergeDue      *dueMerge
 	compactDue    *log.CompactionStep
 	broken        bool
 

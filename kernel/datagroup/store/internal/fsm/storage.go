@@ -32,9 +32,26 @@ func (m *Machine) merge(d *entry.Decoder) {
 	if len(c.Segments) > snapshot.MaxMerge {
 		d.Fail("too many segments to merge")
 	}
-	if d.Err() == nil {
-		m.mergeDue = append([]uint64{}, c.Segments...) // not nil, even if empty
+	if len(c.Losses) > 0 && len(c.Segments) != 1 {
+		d.Fail("losses need exactly one segment")
 	}
+	due := &dueMerge{segments: c.Segments}
+	for _, encoded := range c.Losses {
+		loss := log.Loss{Partition: encoded.Partition, Ranges: toRanges(d, encoded.Ranges)}
+		for _, page := range encoded.Pages {
+			loss.Pages = append(loss.Pages, int(page))
+		}
+		due.losses = append(due.losses, loss)
+	}
+	if d.Err() == nil {
+		m.mergeDue = due
+	}
+}
+
+// dueMerge is a merge that the current entry has requested.
+type dueMerge struct {
+	segments []uint64
+	losses   []log.Loss
 }
 
 // compact starts a compaction step at the end of the entry, unless that has a flush.
@@ -86,7 +103,9 @@ func (m *Machine) startFiles() {
 		}
 	case m.storage.Writer == nil:
 	case m.mergeDue != nil:
-		m.startMerge(m.log.Merge(index, m.mergeDue...), m.mergeDue, 0)
+		plan := m.log.Merge(index, m.mergeDue.segments...)
+		plan.Omit(m.mergeDue.losses)
+		m.startMerge(plan, m.mergeDue.segments, 0)
 	case m.compactDue != nil:
 		m.startMerge(m.log.Compact(index, *m.compactDue), nil, PartitionID(m.compactDue.Partition))
 	}

@@ -216,7 +216,7 @@ func (w *Writer) held() bool {
 // ChooseMerge returns the adjacent segments most worth compacting, or none. It writes at
 // most two units and at most the given space, and must either join eight small segments
 // or free more than it writes and at least an eighth of a unit. Remote segments are
-// not merged, because each replica would have to download them.
+// not chosen, because they must be downloaded first.
 func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room int64) []uint64 {
 	var best []uint64
 	var bestGain int64

@@ -1064,6 +1064,7 @@ func (x *Mark) GetLastConsumer() uint64 {
 type Merge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Segments      []uint64               `protobuf:"varint,1,rep,packed,name=segments,proto3" json:"segments,omitempty"`
+	Losses        []*Merge_Loss          `protobuf:"bytes,2,rep,name=losses,proto3" json:"losses,omitempty"` // what the merge of one segment omits
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1101,6 +1102,13 @@ func (*Merge) Descriptor() ([]byte, []int) {
 func (x *Merge) GetSegments() []uint64 {
 	if x != nil {
 		return x.Segments
+	}
+	return nil
+}
+
+func (x *Merge) GetLosses() []*Merge_Loss {
+	if x != nil {
+		return x.Losses
 	}
 	return nil
 }
@@ -2070,6 +2078,67 @@ func (x *Mark_End) GetOffset() uint64 {
 	return 0
 }
 
+// Loss is the unreadable part of a partition's run.
+type Merge_Loss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Ranges        []uint64               `protobuf:"varint,2,rep,packed,name=ranges,proto3" json:"ranges,omitempty"` // as Compact.live
+	Pages         []uint32               `protobuf:"varint,3,rep,packed,name=pages,proto3" json:"pages,omitempty"`   // of the index
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Merge_Loss) Reset() {
+	*x = Merge_Loss{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Merge_Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Merge_Loss) ProtoMessage() {}
+
+func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Merge_Loss.ProtoReflect.Descriptor instead.
+func (*Merge_Loss) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{13, 0}
+}
+
+func (x *Merge_Loss) GetPartition() uint64 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Merge_Loss) GetRanges() []uint64 {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *Merge_Loss) GetPages() []uint32 {
+	if x != nil {
+		return x.Pages
+	}
+	return nil
+}
+
 type WriteMarkers_Target struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -2080,7 +2149,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2092,7 +2161,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,9 +2301,14 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\rlast_consumer\x18\x04 \x01(\x06R\flastConsumer\x1a;\n" +
 	"\x03End\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"#\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xaa\x01\n" +
 	"\x05Merge\x12\x1a\n" +
-	"\bsegments\x18\x01 \x03(\x04R\bsegments\"m\n" +
+	"\bsegments\x18\x01 \x03(\x04R\bsegments\x121\n" +
+	"\x06losses\x18\x02 \x03(\v2\x19.trivium.store.Merge.LossR\x06losses\x1aR\n" +
+	"\x04Loss\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
+	"\x06ranges\x18\x02 \x03(\x04R\x06ranges\x12\x14\n" +
+	"\x05pages\x18\x03 \x03(\rR\x05pages\"m\n" +
 	"\tAddRemote\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x1a\n" +
@@ -2318,7 +2392,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -2349,7 +2423,8 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Forwarded)(nil),              // 26: trivium.store.Forwarded
 	(*CreateShareGroup_Start)(nil), // 27: trivium.store.CreateShareGroup.Start
 	(*Mark_End)(nil),               // 28: trivium.store.Mark.End
-	(*WriteMarkers_Target)(nil),    // 29: trivium.store.WriteMarkers.Target
+	(*Merge_Loss)(nil),             // 29: trivium.store.Merge.Loss
+	(*WriteMarkers_Target)(nil),    // 30: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -2361,16 +2436,17 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	27, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
 	28, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	3,  // 9: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	22, // 10: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
-	4,  // 11: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	24, // 12: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	29, // 13: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	29, // 9: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	3,  // 10: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
+	22, // 11: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	4,  // 12: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
+	24, // 13: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	30, // 14: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_store_internal_storepb_store_proto_init() }
@@ -2385,7 +2461,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -29,6 +29,7 @@ export function PauseButton({ queue }) {
 
 export function DeliveryBadges({ queue }) {
   return html`
+    ${queue.state === "blocked" && html`<${Badge} tone="bad" title="Some of its messages are lost; see the Cluster page">blocked<//>`}
     ${queue.paused && html`<${Badge} tone="warn" title="Delivery is paused">paused<//>`}
     ${queue.order_by && html`<${Badge} title="Ordered by ${orderedBy(queue)}">ordered<//>`}
     ${queue.delayed_retry && html`<${Badge} title="Retries wait ${retryDelay(queue.delayed_retry)}">delayed retry<//>`}`;

@@ -64,7 +64,7 @@ spec:
         - name: restore
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [restore, --config, /etc/trivium/config/trivium.yaml, --if-empty, --backup, {{ .Values.restore.backup | quote }}]
+          args: [restore, --config, /etc/trivium/config/trivium.yaml, --if-empty, {{ if .Values.restore.acceptLoss }}--accept-loss, {{ end }}--backup, {{ .Values.restore.backup | quote }}]
           envFrom: {{ include "trivium.envFrom" . }}
           env: {{- toYaml .Values.extraEnv | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}

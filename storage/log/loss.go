@@ -1,0 +1,170 @@
+package log
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/segment"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// The records of a segment that has no intact copy are given up by a merge that omits them. That
+// leaves gaps like those of compaction, which all readers pass, and no other state.
+
+// maxLossRanges limits Loss.Ranges, and so the size of the command.
+const maxLossRanges = 1024
+
+// Loss is the unreadable part of a partition's run in a segment.
+type Loss struct {
+	Partition uint64
+	Ranges    []OffsetRange // ascending; they begin and end with batches
+	Pages     []int         // unreadable index pages, ascending
+}
+
+// covers reports whether first to last are lost. s may be nil.
+func (s *Loss) covers(first, last int64) bool {
+	if s == nil {
+		return false
+	}
+	ranges := overlapping(s.Ranges, first, last+1)
+	return len(ranges) == 1 && ranges[0].First <= first && last <= ranges[0].Last
+}
+
+// skipsPage reports whether an index page of r must not be read. s may be nil.
+func (s *Loss) skipsPage(r *segment.Run, page int) bool {
+	return s != nil && (slices.Contains(s.Pages, page) || s.covers(r.Base, r.End-1))
+}
+
+// FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local
+// copy, or else object. If that is nil, all of an evicted segment is lost. Every error of object
+// counts as a loss. The error matches fs.ErrNotExist if the segment's run table is missing too.
+func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err error) {
+	runs, err := l.LiveRuns(id)
+	s, _ := l.wanted(id)
+	if err != nil || s == nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	release := l.pinLocal(s)
+	l.mu.Unlock()
+	defer release()
+	file, evicted := s.file(), s.evicted.Load()
+	if evicted && object != nil {
+		file = file.WithReader(object)
+	}
+	for _, r := range runs {
+		loss := Loss{Partition: r.Partition, Ranges: []OffsetRange{{r.Base, r.End - 1}}}
+		if !evicted || object != nil {
+			loss = findLoss(file, &r)
+		}
+		if len(loss.Ranges) > 0 {
+			losses = append(losses, loss)
+		}
+	}
+	if s.file() != file && !evicted {
+		return nil, fmt.Errorf("log: segment %x was replaced while it was read: %w", id, ErrInUse)
+	}
+	return losses, nil
+}
+
+// findLoss reads the index of a run and then its batches, so that the reads are sequential.
+func findLoss(file *segment.File, r *segment.Run) Loss {
+	loss := Loss{Partition: r.Partition}
+	pages := make([][]byte, file.Pages(r))
+	for n := range pages {
+		pages[n], _ = file.Page(r, n) // nil if it is lost
+	}
+	next, lost := r.Base, false // the offset after the last intact batch, and whether some are lost since
+	var buf []byte
+	for n, page := range pages {
+		if page == nil {
+			loss.Pages = append(loss.Pages, n)
+			lost = true
+		}
+		for i := range segment.PageLen(page) {
+			e, err := file.PageEntry(r, page, i)
+			if err == nil {
+				buf, err = file.Batches(buf[:0], e)
+			}
+			if err != nil {
+				lost = true
+				continue
+			}
+			if lost {
+				loss.Ranges = append(loss.Ranges, OffsetRange{next, e.Base - 1})
+			}
+			next, lost = e.Last()+1, false
+		}
+	}
+	if lost {
+		loss.Ranges = append(loss.Ranges, OffsetRange{next, r.End - 1})
+	}
+	loss.Ranges = joinRanges(loss.Ranges, maxLossRanges)
+	return loss
+}
+
+// Omit makes the merge of one segment leave out its losses. Call it before Write.
+func (p *Plan) Omit(losses []Loss) {
+	byPartition := make(map[uint64]*Loss, len(losses))
+	for i := range losses {
+		byPartition[losses[i].Partition] = &losses[i]
+	}
+	for i := range p.parts {
+		p.parts[i].loss = byPartition[p.parts[i].p.id]
+	}
+}
+
+// emptyPos is the source position of an empty batch. It takes the last offset of a run whose last
+// batch is lost, so that readers still reach the end of the run.
+const emptyPos = -1
+
+func emptyEntry(r *segment.Run) segment.Entry {
+	return segment.Entry{Base: r.End - 1, Length: record.HeaderSize, MaxTime: r.MaxTime, Appended: r.LastAppended}
+}
+
+// lostSuffix ends the name of a file which says that an operator has accepted the losses of a segment
+// while no broker ran.
+const lostSuffix = ".lost"
+
+// LostName returns the base name of the file that MarkLost writes.
+func LostName(id uint64) string { return fmt.Sprintf("%016x%s", id, lostSuffix) }
+
+// MarkLost records that the unreadable records of a segment may be given up; see MarkedLost. file is
+// the path of the segment, whose log is closed.
+func MarkLost(fsys vfs.FS, file string) error {
+	id, ok := SegmentID(path.Base(file))
+	if !ok {
+		return fmt.Errorf("log: mark %s as lost: %w", file, fs.ErrInvalid)
+	}
+	if err := fsys.MkdirAll(path.Dir(file)); err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(fsys, path.Join(path.Dir(file), LostName(id)), []byte(SegmentName(id)+"\n"))
+}
+
+// MarkedLost lists the segments that MarkLost had marked when the log was opened. The caller must not
+// modify the result.
+func (l *Log) MarkedLost() []uint64 { return l.markedLost }
+
+// readLostMarks finds the marks among the directory's entries, and removes those of unknown segments.
+func (l *Log) readLostMarks(names []string) error {
+	for _, name := range names {
+		stem, marks := strings.CutSuffix(name, lostSuffix)
+		id, ok := SegmentID(stem + suffix)
+		switch {
+		case !marks || !ok:
+		case slices.ContainsFunc(l.segments, func(s *segmentFile) bool { return s.meta.ID == id }):
+			l.markedLost = append(l.markedLost, id)
+		default:
+			if err := l.fs.Remove(path.Join(l.dir, name)); err != nil {
+				return fmt.Errorf("remove the mark of an unknown segment: %w", err)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,68 @@
+package tier
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/storage/objectstore"
+)
+
+// All objects of a cluster are in one location, which is recorded before the first upload. A node
+// that is configured with another one acts as in an outage: it uploads, evicts, repairs and deletes
+// nothing, and takes no object for lost.
+
+// Home is the cluster's record of the objectstore.Store.Location of its objects.
+type Home interface {
+	// Location returns the record, or "" if there is none. It does not block.
+	Location() string
+	// Claim sets the record unless there is one, and returns when Location shows the outcome.
+	Claim(ctx context.Context, location string) error
+}
+
+// CheckLocation returns an error if the cluster's objects are not in the configured location.
+func (b *Bucket) CheckLocation() error {
+	if b.cfg.Home == nil {
+		return nil
+	}
+	recorded, configured := b.cfg.Home.Location(), b.cfg.Store.Location()
+	if recorded == "" || recorded == configured {
+		return nil
+	}
+	return fmt.Errorf("the cluster's segments are in %s, but object_store.bucket and object_store.prefix name %s; "+
+		"change them back, or copy the objects and run `trivium tiered-storage relocate`", recorded, configured)
+}
+
+func (b *Bucket) logLocation() {
+	err := b.CheckLocation()
+	if was := b.misplaced.Swap(err != nil); err != nil && !was {
+		b.cfg.Logger.Error().Err(err).Msg("refusing to use the object store; readers of remote segments wait, and local copies stay")
+	}
+}
+
+// claimLocation returns nil if objects may be written to the configured location.
+func (b *Bucket) claimLocation(ctx context.Context) error {
+	if home := b.cfg.Home; home != nil && home.Location() == "" {
+		if err := home.Claim(ctx, b.cfg.Store.Location()); err != nil {
+			return fmt.Errorf("record the location of the objects: %w", err)
+		}
+	}
+	return b.CheckLocation()
+}
+
+// Absent returns the keys of the replica's live remote segments that the configured location lacks.
+func (m *Manager) Absent(ctx context.Context) (keys []string, err error) {
+	sizes := make(map[string]int64)
+	err = m.bucket.cfg.Store.List(ctx, m.prefix, func(o objectstore.Info) error {
+		sizes[o.Key] = o.Size
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, st := range m.replica.Log().Segments() {
+		if key := m.Key(st.SegmentMeta); st.Remote && isLive(st) && sizes[key] != st.Size {
+			keys = append(keys, key)
+		}
+	}
+	return keys, nil
+}

@@ -1,0 +1,103 @@
+package tier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/objectstore"
+)
+
+// Damage describes an object that is damaged or absent and has no intact copy.
+type Damage struct {
+	Segment log.SegmentMeta
+	Key     string
+	Cause   error
+	// Losses are its unreadable records. They are unknown if this replica lacks the run table too.
+	Losses  []log.Loss
+	Unknown bool
+}
+
+// Damage lists the live segments that have no intact copy, by ID. It is cheap if there are none.
+func (m *Manager) Damage() (list []Damage) {
+	m.mu.Lock()
+	for _, d := range m.damage {
+		if d.lost != nil {
+			list = append(list, *d.lost)
+		}
+	}
+	m.mu.Unlock()
+	if len(list) == 0 {
+		return nil
+	}
+	live := make(map[uint64]bool)
+	for _, st := range m.replica.Log().Segments() {
+		live[st.ID] = st.Remote && isLive(st)
+	}
+	slices.SortFunc(list, func(a, b Damage) int { return cmp.Compare(a.Segment.ID, b.Segment.ID) })
+	return slices.DeleteFunc(list, func(d Damage) bool { return !live[d.Segment.ID] })
+}
+
+// noteLoss finds and reports the unreadable records of a segment without an intact copy, once.
+func (m *Manager) noteLoss(ctx context.Context, l *log.Log, meta log.SegmentMeta) error {
+	m.mu.Lock()
+	d := m.damage[meta.ID]
+	known := d.lost != nil
+	m.mu.Unlock()
+	if known {
+		return nil
+	}
+	losses, err := m.FindLosses(ctx, l, meta)
+	lost := Damage{Segment: meta, Key: m.Key(meta), Cause: d.cause, Losses: losses, Unknown: errors.Is(err, fs.ErrNotExist)}
+	if err != nil && !lost.Unknown {
+		return err
+	}
+	m.replica.Lost(lost)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	d.lost = &lost
+	return nil
+}
+
+// FindLosses is log.Log.FindLosses for a remote segment. It fails if the store does.
+func (m *Manager) FindLosses(ctx context.Context, l *log.Log, meta log.SegmentMeta) ([]log.Loss, error) {
+	if err := m.bucket.Outage(); err != nil {
+		return nil, err
+	}
+	info, err := m.bucket.cfg.Store.Stat(ctx, m.Key(meta))
+	switch {
+	case errors.Is(err, objectstore.ErrNotFound), err == nil && info.Size < meta.Size: // the index is at the end
+		return l.FindLosses(meta.ID, nil)
+	case err != nil:
+		return nil, err
+	}
+	object := &bufferedObject{object: objectReader{ctx, m.bucket, m.Key(meta)}, size: meta.Size}
+	losses, err := l.FindLosses(meta.ID, object)
+	return losses, cmp.Or(object.err, err)
+}
+
+// bufferedObject reads an object in large requests. It keeps the first error.
+type bufferedObject struct {
+	object objectReader
+	size   int64
+	pos    int64 // of buf
+	buf    []byte
+	err    error
+}
+
+const scanChunk = 1 << 20
+
+func (r *bufferedObject) ReadAt(b []byte, pos int64) (int, error) {
+	if r.err == nil && (pos < r.pos || pos+int64(len(b)) > r.pos+int64(len(r.buf))) {
+		n := max(len(b), int(min(scanChunk, r.size-pos)))
+		r.pos, r.buf = pos, slices.Grow(r.buf[:0], n)[:n]
+		_, r.err = r.object.ReadAt(r.buf, pos)
+	}
+	if r.err != nil {
+		return 0, r.err
+	}
+	return copy(b, r.buf[pos-r.pos:]), nil
+}
