@@ -1,7 +1,6 @@
 package datagroup
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -26,10 +25,14 @@ const (
 
 var errQueueLimit = kernel.Errorf(kernel.CodeLimit, "", "", "more than %d MiB are waiting for the leader of the data group", maxQueueBytes>>20)
 
-// appendQueue holds a group's appends that were not passed to the local leader, in order, until
-// they have an outcome. group.mu guards it.
+// appendQueue holds a group's appends in order until they have a final outcome, except those that were
+// direct calls. group.mu guards it.
 type appendQueue struct {
 	entries []*entry
+	// The first sent entries have the numbers from base on. Without a stream they are in doubt: a leader
+	// may have applied them. No number is used twice.
+	base    uint64
+	sent    int
 	bytes   int
 	sending bool            // group.send is running
 	wake    chan struct{}   // tells it about new entries
@@ -54,10 +57,19 @@ type entry struct {
 	dropped  bool // the publisher was confirmed during an outage, and gets no result
 }
 
+// directLeader returns the local leader if appends may call it, and otherwise nil. The appends to a
+// group with several replicas are queued, because they may have to be sent again.
+func (g *group) directLeader() Leader {
+	if s := g.direct.Load(); s != nil && s.group.Alone() {
+		return s.group
+	}
+	return nil
+}
+
 // Wait implements Group.
 func (g *group) Wait(stop <-chan struct{}) error {
-	if s := g.direct.Load(); s != nil {
-		if err := s.group.Wait(stop); !notApplied(err) {
+	if l := g.directLeader(); l != nil {
+		if err := l.Wait(stop); !notApplied(err) {
 			return err
 		}
 		return nil // the append will wait for the next leader
@@ -90,7 +102,7 @@ func (g *group) awaitRoom() <-chan struct{} {
 	defer g.mu.Unlock()
 	q := &g.queue
 	// A local leader is called directly again only once the queue is empty.
-	full := q.bytes >= queueBytes || q.bytes > 0 && g.admitting() != nil
+	full := q.bytes >= queueBytes || q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil
 	if !full || g.loc.Process != 0 && time.Since(q.progress) >= stallTime {
 		return nil
 	}
@@ -100,8 +112,8 @@ func (g *group) awaitRoom() <-chan struct{} {
 // Append implements Group.
 func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	g.calls.RLock()
-	if s := g.direct.Load(); s != nil && !a.Sequence.isBroken() {
-		if err := s.group.Append(a, done, token); !notApplied(err) {
+	if l := g.directLeader(); l != nil && !a.Sequence.isBroken() {
+		if err := l.Append(a, done, token); !notApplied(err) {
 			g.calls.RUnlock()
 			return err
 		}
@@ -160,11 +172,11 @@ func (g *group) send() {
 	var (
 		c      = g.client
 		retry  backoff
-		served time.Time // when a leader last held the appends
+		served time.Time // when a stream ended on which a leader had answered
 	)
 	for {
 		located := c.cfg.Router.Changed()
-		g.failQueued(errSequenceBroken, func(e *entry) bool { return e.sequence.isBroken() })
+		g.failBrokenSequences()
 		g.mu.Lock()
 		if len(g.queue.entries) == 0 {
 			g.queue.entries, g.queue.sending = nil, false
@@ -175,20 +187,14 @@ func (g *group) send() {
 		s, changed := g.admitting(), g.changed.Wait()
 		g.mu.Unlock()
 
-		var err error
-		if s != nil {
-			err = g.sendLocal(s)
-		} else if stream, openErr := g.openAppends(); openErr != nil {
-			err = openErr
-		} else {
-			opened := time.Now()
+		stream, err := g.openAppends(s)
+		if err == nil {
 			err = stream.run()
-			if time.Since(opened) > stallTime {
+			if stream.answered || stream.pressure != nil {
 				served, retry = time.Now(), backoff{}
 			}
 		}
 		switch {
-		case err == nil:
 		case g.gone():
 			g.completeQueued(time.Now(), nil)
 		case c.ctx.Err() != nil:
@@ -205,55 +211,22 @@ func (g *group) send() {
 	}
 }
 
-// sendLocal passes the queue to the local leader, which reports the outcomes itself. It returns
-// nil once the queue is empty.
-func (g *group) sendLocal(s *server) error {
-	admission := s.admission()
-	var decoded decodedAppend
-	for {
-		g.mu.Lock()
-		if len(g.queue.entries) == 0 {
-			g.mu.Unlock()
-			return nil
-		}
-		e := g.queue.entries[0]
-		g.mu.Unlock()
-
-		a, err := decoded.decode(&e.msg, e.targets)
-		if err == nil {
-			err = s.group.Wait(admission.Done())
-		}
-		if err == nil {
-			g.calls.RLock()
-			err = s.apply(admission, a, e.done, e.token)
-			g.calls.RUnlock()
-		}
-		if notApplied(err) {
-			return err
-		}
-		if underPressure(err) {
-			g.refuseQueued(err)
-			continue
-		}
-		g.mu.Lock()
-		g.queue.finish(e, kernel.Result{Offset: -1, Err: err})
-		g.queue.trim()
-		g.mu.Unlock()
-		if err != nil {
-			g.report([]*entry{e})
-		}
-	}
-}
-
-// completeQueued completes the appends that were queued up to a time. None may be in flight.
+// completeQueued completes the appends that were queued up to a time. No stream may be open.
 func (g *group) completeQueued(upTo time.Time, err error) {
 	var list []*entry
 	g.mu.Lock()
-	for _, e := range g.queue.entries {
+	for i, e := range g.queue.entries {
 		if e.queued.After(upTo) {
 			break
 		}
-		g.queue.finish(e, kernel.Result{Offset: -1, Err: err})
+		if e.complete {
+			continue
+		}
+		res := kernel.Result{Offset: -1, Err: err}
+		if err != nil && i < g.queue.sent {
+			res.Err = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", err)
+		}
+		g.queue.finish(e, res)
 		list = append(list, e)
 	}
 	g.queue.trim()
@@ -275,26 +248,39 @@ func (g *group) reportUnanswered(list []*entry) {
 	g.report(list)
 }
 
-// refuseQueued fails the queued appends that must not wait for a leader under pressure. None may
-// be in flight.
-func (g *group) refuseQueued(err error) {
-	g.failQueued(err, func(e *entry) bool { return e.failFast })
+// failBrokenSequences fails the unsent appends that must not overtake a client's repeat.
+func (g *group) failBrokenSequences() {
+	g.failQueued(errSequenceBroken, func(e *entry) bool { return e.sequence.isBroken() })
 }
 
-// failQueued fails the selected appends in the queue. None may be in flight.
+// failQueued fails the selected appends that have no number.
 func (g *group) failQueued(err error, selected func(*entry) bool) {
 	var list []*entry
 	g.mu.Lock()
-	for _, e := range g.queue.entries {
+	q := &g.queue
+	kept := slices.DeleteFunc(q.entries[q.sent:], func(e *entry) bool {
 		if selected(e) {
-			g.queue.finish(e, kernel.Result{Offset: -1, Err: err})
+			q.finish(e, kernel.Result{Offset: -1, Err: err})
 			list = append(list, e)
 		}
-	}
-	g.queue.trim()
-	g.queue.entries = slices.DeleteFunc(g.queue.entries, func(e *entry) bool { return e.complete })
+		return e.complete
+	})
+	q.entries = q.entries[:q.sent+len(kept)]
+	q.trim()
 	g.mu.Unlock()
 	g.report(list)
+}
+
+// unsend takes the numbers from the sent entries. No leader has applied those that are incomplete.
+func (q *appendQueue) unsend() {
+	for _, e := range q.entries[:q.sent] {
+		if !e.complete {
+			e.result = kernel.Result{}
+		}
+	}
+	q.entries = slices.DeleteFunc(q.entries, func(e *entry) bool { return e.complete })
+	q.base += uint64(q.sent)
+	q.sent = 0
 }
 
 // finish records the final result of e.
@@ -304,20 +290,23 @@ func (q *appendQueue) finish(e *entry, res kernel.Result) {
 	q.bytes -= e.size
 }
 
-// trim removes the complete entries at the head and returns their number.
-func (q *appendQueue) trim() (n int) {
+// trim removes the complete entries at the head.
+func (q *appendQueue) trim() {
+	n := 0
 	for n < len(q.entries) && q.entries[n].complete {
 		q.entries[n] = nil
 		n++
 	}
 	q.entries = q.entries[n:]
+	numbered := min(n, q.sent)
+	q.base += uint64(numbered)
+	q.sent -= numbered
 	if n > 0 {
 		q.progress = time.Now()
 	}
 	if q.bytes < queueBytes {
 		q.room.Broadcast()
 	}
-	return n
 }
 
 // report passes the results of complete entries to their publishers.
@@ -342,189 +331,4 @@ func (g *group) report(list []*entry) {
 	for _, done := range flush {
 		done.Flush()
 	}
-}
-
-// maxSlots and maxSlotPartitions bound the target sets that a stream remembers.
-const (
-	maxSlots          = 4096
-	maxSlotPartitions = 1 << 18
-)
-
-// appendStream is the client's side of an append stream.
-type appendStream struct {
-	*group
-	stream datagrouppb.Streams_AppendClient
-	cancel context.CancelFunc
-	node   string
-
-	// Only run uses these.
-	slots      map[*Targets]uint32
-	partitions int    // in slots
-	revision   uint64 // group.markRevision when slots was last cleared
-
-	// group.mu guards these.
-	base     uint64 // number of the first queued entry
-	sent     int    // entries from the head of the queue
-	pressure error  // set if the leader has ended the stream for lack of disk space or memory
-}
-
-func (g *group) openAppends() (*appendStream, error) {
-	node, _, _ := g.client.cfg.Router.Locate(g.loc)
-	ctx, cancel := context.WithCancel(g.client.ctx)
-	defer time.AfterFunc(openTimeout, cancel).Stop()
-	stream, err := g.streams().Append(ctx)
-	if err == nil {
-		_ = stream.Send(&datagrouppb.AppendBatch{Client: g.client.id}) // Recv gets the cause
-		_, err = stream.Recv()
-	}
-	if err != nil {
-		cancel()
-		return nil, rpc.Error(err)
-	}
-	return &appendStream{group: g, stream: stream, cancel: cancel, node: node, slots: make(map[*Targets]uint32)}, nil
-}
-
-// run sends appends until the stream ends, and returns why. Afterwards the queue holds only
-// appends that may be sent again.
-func (s *appendStream) run() error {
-	defer s.cancel()
-	ended := make(chan error, 1)
-	go func() { ended <- s.receive() }()
-	router := s.client.cfg.Router
-	for sendErr := error(nil); ; {
-		located := router.Changed()
-		// Appends sent to a node that may have failed would end with an unknown outcome.
-		if node, _, _ := router.Locate(s.loc); node == s.node && sendErr == nil {
-			if batch := s.next(); len(batch) > 0 {
-				sendErr = s.stream.Send(&datagrouppb.AppendBatch{Appends: batch}) // receive gets the cause
-				continue
-			}
-		} else if node != "" && s.idle() {
-			s.cancel()
-		}
-		select {
-		case <-s.queue.wake:
-		case <-located:
-		case err := <-ended:
-			if err != rpc.ErrNotLeader && s.mayDrop() { // a node that was killed must not cause nacks
-				s.dropIfUnreachable(s.client.ctx, nil)
-			}
-			s.resolve(err)
-			if s.pressure != nil {
-				s.refuseQueued(s.pressure)
-			}
-			return err
-		}
-	}
-}
-
-func (s *appendStream) idle() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sent == 0
-}
-
-// next marks a batch of appends as sent and returns it.
-func (s *appendStream) next() []*datagrouppb.Append {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if revision := s.markRevision(); revision != s.revision {
-		s.revision = revision
-		clear(s.slots)
-		s.partitions = 0
-	}
-	unsent, size := s.queue.entries[s.sent:], 0
-	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
-	for _, e := range unsent {
-		if size >= batchBytes {
-			break
-		}
-		size += e.size
-		e.msg.Slot, e.msg.Targets = s.slots[e.targets], nil
-		if e.targets != nil && e.msg.Slot == 0 {
-			if len(s.slots) == maxSlots || s.partitions > maxSlotPartitions {
-				clear(s.slots)
-				s.partitions = 0
-			}
-			e.msg.Slot, e.msg.Targets = uint32(len(s.slots)+1), encodeTargets(e.targets)
-			e.msg.Targets.Revision = max(e.targets.Revision, s.revision)
-			s.slots[e.targets] = e.msg.Slot
-			s.partitions += len(e.targets.Partitions)
-			size += len(e.targets.Partitions) * 2 * len(kernel.TopicID{})
-		}
-		batch = append(batch, &e.msg)
-	}
-	s.sent += len(batch)
-	return batch
-}
-
-// receive reports outcomes until the stream ends.
-func (s *appendStream) receive() error {
-	var list []*entry
-	for {
-		msg, err := s.stream.Recv()
-		if err != nil {
-			return rpc.Error(err)
-		}
-		s.mu.Lock()
-		s.outage.dropped = nil
-		for _, run := range msg.Runs {
-			res := kernel.Result{Offset: run.Offset, Err: run.Error.Err(), Unmatched: run.Unmatched}
-			first, again := run.First-s.base, notApplied(res.Err)
-			if underPressure(res.Err) {
-				again = true
-				s.pressure = res.Err
-			}
-			for i := first; i < first+uint64(run.Count) && i < uint64(s.sent); i++ {
-				if e := s.queue.entries[i]; again {
-					e.result = res // the leader ends the stream next
-				} else if !e.complete {
-					s.queue.finish(e, res)
-					list = append(list, e)
-				}
-				if res.Offset >= 0 {
-					res.Offset++
-				}
-			}
-		}
-		n := s.queue.trim()
-		s.base, s.sent = s.base+uint64(n), s.sent-n
-		s.mu.Unlock()
-		s.report(list)
-		clear(list)
-		list = list[:0]
-	}
-}
-
-// resolve completes the appends in flight after the stream has ended with cause, except those
-// that can be sent again: they were not applied, and neither was any later one.
-func (s *appendStream) resolve(cause error) {
-	var lost error
-	if !s.gone() {
-		lost = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: the connection to the leader of %v was lost", s.loc)
-	}
-	var list []*entry
-	s.mu.Lock()
-	sent := s.queue.entries[:s.sent]
-	for ; len(sent) > 0; sent = sent[:len(sent)-1] {
-		e := sent[len(sent)-1]
-		if e.complete || e.result.Err == nil && cause != rpc.ErrNotLeader {
-			break
-		}
-		e.result.Err = nil
-	}
-	for _, e := range sent {
-		if e.complete {
-			continue
-		}
-		res := kernel.Result{Offset: -1, Err: e.result.Err}
-		if res.Err == nil {
-			res.Err = lost
-		}
-		s.queue.finish(e, res)
-		list = append(list, e)
-	}
-	s.queue.trim()
-	s.mu.Unlock()
-	s.reportUnanswered(list)
 }

@@ -129,53 +129,37 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 	}
 }
 
-// An append from a broken stream is not stored after one from the stream that replaced it.
-func TestNewStreamDoesNotOvertakeBrokenOne(t *testing.T) {
+// An append that the leader still holds from a broken stream is not stored beside its repeat.
+func TestBrokenStreamStoresNothingAfterItsReplacement(t *testing.T) {
 	c := newCluster(t)
-	var (
-		started   = make(chan struct{})
-		overtaken = make(chan struct{})
-		stored    = make(chan int, 2) // value sizes
-	)
-	c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) error {
-		if size := len(a.Record.Value); size == 1 {
-			close(started)
-			select {
-			case <-overtaken:
-			case <-time.After(200 * time.Millisecond):
-			}
-			stored <- size
-		} else {
-			stored <- size
-			close(overtaken)
-		}
-		return confirm(a, done, token)
-	})
-	var out outcomes
-	g := c.nodes[1].Group(group1)
-	appendValue(t, g, 1, &out, 0)
-	<-started
-	c.nodes[1].breakStreams()
-	out.await(t, 1)
-	appendValue(t, g, 2, &out, 1)
-	if err := out.await(t, 2)[1].Err; err != nil {
-		t.Fatalf("outcome of the append on the new stream = %v, want success", err)
+	log := modelLog{queue: c.newQueue(group1, 0)}
+	c.lead(group1, 0, log.newTerm)
+	awaitInFlight := func(n int) {
+		eventually(t, "the appends have reached the leader", func() bool {
+			log.mu.Lock()
+			defer log.mu.Unlock()
+			return len(log.inFlight) == n
+		})
 	}
-	if first := <-stored; first != 1 {
-		t.Errorf("first stored append = %d, want 1", first)
+	var out outcomes
+	appendValue(t, c.nodes[1].Group(group1), 8, &out, 0)
+	awaitInFlight(1)
+	c.nodes[1].breakStreams()
+	awaitInFlight(2)
+	log.commit()
+	if err, stored := out.await(t, 1)[0].Err, log.stored(t); err != nil || len(stored) != 1 {
+		t.Errorf("outcome = %v with %d stored records, want success and 1", err, len(stored))
 	}
 }
 
 func TestSequenceEndsAtAnUnknownOutcome(t *testing.T) {
 	c := newCluster(t)
 	started := make(chan struct{})
-	c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) error {
-		if len(a.Record.Value) == 0 {
-			close(started)
-			return nil // it is in flight when the stream breaks
-		}
-		return confirm(a, done, token)
+	c.leadWith(group1, 0, func(*Append, kernel.Completion, uint64) error {
+		close(started)
+		return nil // it is in flight when the stream breaks
 	})
+	c.nodes[1].leaderWait = 10 * time.Millisecond
 	var sequence Sequence
 	var out outcomes
 	g := c.nodes[1].Group(group1)
@@ -183,8 +167,12 @@ func TestSequenceEndsAtAnUnknownOutcome(t *testing.T) {
 		t.Fatalf("Append: %v", err)
 	}
 	<-started
+	c.depose(group1)
 	c.nodes[1].breakStreams()
-	out.await(t, 1)
+	if err := out.await(t, 1)[0].Err; kernel.CodeOf(err) != kernel.CodeUnknown {
+		t.Errorf("outcome of an append in doubt without a leader = %v, want CodeUnknown", err)
+	}
+	c.leadWith(group1, 0, confirm)
 	next := &Append{Targets: testTargets, Record: &kernel.Record{Value: []byte("next")}, Sequence: &sequence}
 	if err := g.Append(next, &out, 1); kernel.CodeOf(err) != kernel.CodeUnknown {
 		t.Errorf("next append of the sequence = %v, want CodeUnknown", err)

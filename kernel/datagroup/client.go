@@ -72,8 +72,9 @@ func (c *Client) Close() { c.cancel() }
 // Group returns the message path of the group at loc. The value is the same on every call and
 // follows the group's leader.
 //
-// An append that no leader has applied waits for the next one, in order, for up to 30 s, and then
-// completes with CodeUnavailable. One whose outcome is unknown completes with CodeUnknown. Appends
+// Appends are numbered. After a leader change or a broken stream, the leader reports the outcomes of
+// those that were applied, and the others are sent again in order. After 30 s without a leader they
+// complete with CodeUnavailable, or with CodeUnknown if a leader may have applied them. Appends
 // to a process that has ended count as stored, because its queues were deleted. So do those to the
 // exclusive queues of a process that no node reaches; see Outages.
 //
@@ -95,11 +96,15 @@ func (c *Client) group(loc kernel.Location) *group {
 	g = c.groups[loc]
 	if g == nil {
 		maps.DeleteFunc(c.groups, func(_ kernel.Location, g *group) bool { return g.gone() })
-		g = &group{client: c, loc: loc, queue: appendQueue{wake: make(chan struct{}, 1)}}
+		g = &group{client: c, loc: loc, queue: appendQueue{base: 1, wake: make(chan struct{}, 1)}}
 		c.groups[loc] = g
 	}
 	return g
 }
+
+// Direct reports whether appends to the group at loc are direct calls now, which return a refusal
+// instead of passing it to their Completion.
+func (c *Client) Direct(loc kernel.Location) bool { return c.group(loc).directLeader() != nil }
 
 // Ops returns a client for the other operations of the group at loc. The leader runs them after
 // the acks that this node's consumers have passed to it. An exclusive consumer that a leader change
@@ -185,7 +190,7 @@ type group struct {
 	client *Client
 	loc    kernel.Location
 
-	// direct is local while appends may call it: it is not paused and nothing is queued.
+	// direct is local while it is not paused and nothing is queued. Appends then call it if it is alone.
 	direct atomic.Pointer[server]
 	// calls is held for reading during each Append call of local.
 	calls sync.RWMutex

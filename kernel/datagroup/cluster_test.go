@@ -263,6 +263,12 @@ type queueTerm struct {
 
 func (q *queueTerm) Wait(stop <-chan struct{}) error { return q.store.Wait(stop) }
 
+func (q *queueTerm) Alone() bool { return true }
+
+func (q *queueTerm) NewSender(client, first uint64, done kernel.Completion) Sender {
+	return store.NewSender(q.store, store.VolatileTerm, client, first, done)
+}
+
 func (q *queueTerm) SyncAcks(ctx context.Context) error {
 	return q.store.SyncAllAcks(ctx, store.VolatileTerm)
 }

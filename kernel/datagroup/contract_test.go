@@ -60,6 +60,17 @@ func (groupFunc) Wait(<-chan struct{}) error { return nil }
 
 func (groupFunc) SyncAcks(context.Context) error { return nil }
 
+func (groupFunc) Alone() bool { return true }
+
+func (groupFunc) NewSender(_, _ uint64, done kernel.Completion) Sender { return forgetfulSender{done} }
+
+// forgetfulSender recalls no append, so all that are in doubt are sent again.
+type forgetfulSender struct{ kernel.Completion }
+
+func (forgetfulSender) Recall(context.Context, uint64) ([]kernel.Result, error) { return nil, nil }
+func (forgetfulSender) Forget(uint64)                                           {}
+func (forgetfulSender) Close()                                                  {}
+
 func (f groupFunc) Append(a *Append, done kernel.Completion, token uint64) error {
 	return f(a, done, token)
 }

@@ -33,6 +33,24 @@ type Leader interface {
 	Group
 	// SyncAcks waits until the acks that all consumers have made so far are committed.
 	SyncAcks(ctx context.Context) error
+	// Alone reports whether no other node can become the leader, so that this node's appends need no
+	// numbers. It does not block or allocate.
+	Alone() bool
+	// NewSender returns the Completion for the appends of one stream of a Client. Their tokens are their
+	// numbers, from first on. done gets their outcomes.
+	NewSender(client, first uint64, done kernel.Completion) Sender
+}
+
+// Sender logs the numbers of a stream's appends. Package store documents its implementation.
+type Sender interface {
+	kernel.Completion
+	// Recall returns the outcomes of the client's earlier appends that were applied, from a number on.
+	// The others never will be.
+	Recall(ctx context.Context, from uint64) ([]kernel.Result, error)
+	// Forget reports that the client will not ask for the outcomes below floor.
+	Forget(floor uint64)
+	// Close makes later appends fail with CodeUnavailable.
+	Close()
 }
 
 // Partition names a partition of a topic.

@@ -20,11 +20,12 @@ import (
 // their order; the scheduler adds the timing.
 func eachSeed(t *testing.T, run func(*testing.T, *rand.Rand)) { seeds.Each(t, 6, run) }
 
-// modelLog stands in for a replicated log. Appends stay in flight until the test commits them.
+// modelLog stands in for Raft in front of a real store. Appends stay in flight until the test commits them.
 type modelLog struct {
+	queue *testQueue
+
 	mu       sync.Mutex
-	term     context.Context
-	stored   []uint64
+	term     *logTerm
 	inFlight []modelAppend
 }
 
@@ -34,41 +35,105 @@ type modelAppend struct {
 	token uint64
 }
 
+// logTerm is a leader of a modelLog that has peers.
+type logTerm struct {
+	queueTerm
+	log *modelLog
+	// failed makes the outcomes of stored appends unknown.
+	failed atomic.Bool
+}
+
+// errModelRefusal is the outcome of the appends for which refusedByModel is true.
+var errModelRefusal = kernel.Errorf(kernel.CodeLimit, "", "", "refused")
+
+func refusedByModel(id uint64) bool { return id%37 == 5 }
+
 func (l *modelLog) newTerm(ctx context.Context) Leader {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.term = ctx
-	return groupFunc(func(a *Append, done kernel.Completion, token uint64) error {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.term != ctx {
-			return rpc.ErrNotLeader
-		}
-		l.inFlight = append(l.inFlight, modelAppend{binary.BigEndian.Uint64(a.Record.Value), done, token})
-		return nil
-	})
+	l.term = &logTerm{queueTerm: queueTerm{l.queue, ctx}, log: l}
+	return l.term
 }
 
-// resolve stores some appends in flight and reports an outcome for all. fate gives the error and
-// whether to store the append at a fraction of the list.
-func (l *modelLog) resolve(endTerm bool, fate func(at float64) (store bool, err error)) {
+func (*logTerm) Alone() bool { return false }
+
+func (m *logTerm) NewSender(client, first uint64, done kernel.Completion) Sender {
+	return m.queueTerm.NewSender(client, first, &modelOutcomes{done, m})
+}
+
+func (m *logTerm) Append(a *Append, done kernel.Completion, token uint64) error {
+	l, id := m.log, binary.BigEndian.Uint64(a.Record.Value)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, a := range l.inFlight {
-		store, err := fate(float64(i) / float64(len(l.inFlight)))
-		if store {
-			l.stored = append(l.stored, a.id)
-		}
-		a.done.Completed(a.token, kernel.Result{Offset: -1, Err: err})
-		a.done.Flush()
+	switch {
+	case l.term != m:
+		return rpc.ErrNotLeader
+	case refusedByModel(id):
+		return errModelRefusal
 	}
-	l.inFlight = nil
-	if endTerm {
-		l.term = nil
-	}
+	l.inFlight = append(l.inFlight, modelAppend{id, done, token})
+	return nil
 }
 
-func (l *modelLog) commit() { l.resolve(false, func(float64) (bool, error) { return true, nil }) }
+type modelOutcomes struct {
+	kernel.Completion
+	term *logTerm
+}
+
+func (o *modelOutcomes) Completed(token uint64, res kernel.Result) {
+	if o.term.failed.Load() && !notApplied(res.Err) {
+		res = kernel.Result{Offset: -1, Err: errModelUnknown}
+	}
+	o.Completion.Completed(token, res)
+}
+
+var errModelUnknown = kernel.Errorf(kernel.CodeUnknown, "", "", "lost the leadership")
+
+// resolve passes the appends in flight to the store, except those for which fate returns an error at
+// their fraction of the list. If the leader fails, it does not learn which ones are stored.
+func (l *modelLog) resolve(leaderFails bool, fate func(at float64) error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if leaderFails {
+		l.term.failed.Store(true)
+		l.term = nil
+	}
+	for i, a := range l.inFlight {
+		err := fate(float64(i) / float64(len(l.inFlight)))
+		if err == nil {
+			err = l.queue.store.Append(l.queue.set, &kernel.Record{Value: binary.BigEndian.AppendUint64(nil, a.id)}, a.done, a.token)
+		}
+		if err != nil {
+			a.done.Completed(a.token, kernel.Result{Offset: -1, Err: err})
+			a.done.Flush()
+		}
+	}
+	l.inFlight = nil
+}
+
+// stored returns the IDs in the store, in order.
+func (l *modelLog) stored(t *testing.T) (ids []uint64) {
+	part, err := l.queue.store.PartitionOf(testTargets.Partitions[0].Topic, 0)
+	for _, end := part.Bounds(); err == nil && int64(len(ids)) < end; {
+		var run []byte
+		run, err = part.Read(int64(len(ids)), 1<<20, nil)
+		for err == nil && len(run) > 0 {
+			var batch kernel.Batch
+			if batch, run, err = kernel.SplitBatch(run); err == nil {
+				err = batch.EachRecord(func(v *kernel.View) bool {
+					ids = append(ids, binary.BigEndian.Uint64(v.Value))
+					return true
+				})
+			}
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ids
+}
+
+func (l *modelLog) commit() { l.resolve(false, func(float64) error { return nil }) }
 
 // commitUntil commits appends until cond holds.
 func (l *modelLog) commitUntil(t *testing.T, what string, cond func() bool) {
@@ -79,13 +144,13 @@ func (l *modelLog) commitUntil(t *testing.T, what string, cond func() bool) {
 	})
 }
 
-// TestAppendHistories checks that a confirmed append is stored, that one which was not applied is
-// not, that none is stored twice, and that each publisher's appends keep their order.
+// TestAppendHistories checks that no append fails while streams break and leaders fail, that each is
+// stored once unless the leader refuses it, and that each publisher's appends keep their order.
 func TestAppendHistories(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) { appendHistory(t, rng, false) })
 }
 
-// TestPlannedTransferHistories also checks that no append fails.
+// TestPlannedTransferHistories is TestAppendHistories with only planned leader changes.
 func TestPlannedTransferHistories(t *testing.T) {
 	eachSeed(t, func(t *testing.T, rng *rand.Rand) { appendHistory(t, rng, true) })
 }
@@ -93,7 +158,7 @@ func TestPlannedTransferHistories(t *testing.T) {
 func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 	var (
 		c          = newCluster(t)
-		log        modelLog
+		log        = modelLog{queue: c.newQueue(group1, 0)}
 		leader     int
 		out        outcomes
 		sent       atomic.Int64
@@ -118,7 +183,6 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 			}
 		})
 	}
-	unknown := kernel.Errorf(kernel.CodeUnknown, "", "", "lost the leadership")
 	for range 25 {
 		before := out.count()
 		log.commitUntil(t, "appends are confirmed", func() bool { return out.count() > before+500 })
@@ -130,26 +194,29 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 			log.commitUntil(t, "the group is paused", func() bool { return resume.Load() != nil })
 			log.commit()
 			if a < 0.8 { // otherwise the transfer fails
-				log.resolve(true, func(float64) (bool, error) { return false, unknown })
+				log.resolve(true, func(float64) error { return errModelUnknown })
 				leader = rng.IntN(3)
 				c.lead(group1, leader, log.newTerm)
 			}
 			resume.Load().(func())()
 		case fault == 1:
 			c.nodes[rng.IntN(3)].breakStreams()
-		case fault == 2: // some entries are not applied, but later ones are
-			log.resolve(false, func(at float64) (bool, error) {
+		case fault == 2: // some entries are not applied, but the leader would apply later ones
+			log.resolve(false, func(at float64) error {
 				if at < a {
-					return false, rpc.ErrNotLeader
+					return rpc.ErrNotLeader
 				}
-				return true, nil
+				return nil
 			})
 		default:
-			log.resolve(true, func(at float64) (bool, error) {
-				if at < a {
-					return at < a*b, unknown
+			log.resolve(true, func(at float64) error {
+				switch {
+				case at < a*b:
+					return nil
+				case at < a:
+					return errModelUnknown
 				}
-				return false, rpc.ErrNotLeader
+				return rpc.ErrNotLeader
 			})
 			leader = rng.IntN(3)
 			c.lead(group1, leader, log.newTerm)
@@ -160,7 +227,7 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 	log.commitUntil(t, "every append has an outcome", func() bool { return out.count() == int(sent.Load()) })
 
 	stored, next := map[uint64]bool{}, map[uint64]uint64{}
-	for _, id := range log.stored {
+	for _, id := range log.stored(t) {
 		switch {
 		case stored[id]:
 			t.Fatalf("violation: append %x is stored twice", id)
@@ -173,10 +240,10 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 		switch {
 		case res.Err == nil && !stored[id]:
 			t.Fatalf("violation: append %x is confirmed but not stored", id)
-		case notApplied(res.Err) && stored[id]:
+		case res.Err != nil && stored[id]:
 			t.Fatalf("violation: append %x is stored although it failed with %v", id, res.Err)
-		case res.Err != nil && planned:
-			t.Fatalf("violation: append %x failed during a planned transfer: %v", id, res.Err)
+		case res.Err != nil && !refusedByModel(id):
+			t.Fatalf("violation: append %x failed: %v", id, res.Err)
 		}
 	}
 }
@@ -309,7 +376,7 @@ func TestMutants(t *testing.T) {
 	slow.Skip(t)
 	histories := []string{"TRIVIUM_HISTORIES=100"}
 	mutants.Check(t, mutants.Run{Test: "TestAppendHistories", Env: histories, Finding: "violation: .*"},
-		"confirm-on-broken-link", "resend-unknown", "resend-out-of-order")
+		"confirm-on-broken-link", "resend-unknown", "resend-out-of-order", "sender-confirms-refusals")
 	mutants.Check(t, mutants.Run{Test: "(TestConsumerHistories|TestReclaimHistories)", Env: []string{"TRIVIUM_HISTORIES=3"}, Finding: "violation: .*"},
 		"credit-twice", "lost-acks", "acks-not-resent", "acks-confirmed-early", "rejoins-not-awaited", "stopped-consumer-claims-nothing")
 }

@@ -77,6 +77,7 @@ func TestAppendsAreDroppedOnlyAfterTheMark(t *testing.T) {
 	}
 }
 
+// The append is dropped if the node is unreachable, and otherwise sent again.
 func TestBrokenStreamToProcess(t *testing.T) {
 	for _, unreachable := range []bool{true, false} {
 		c := newCluster(t)
@@ -84,8 +85,13 @@ func TestBrokenStreamToProcess(t *testing.T) {
 		o := newOutages(n)
 		close(o.complete)
 		arrived := make(chan struct{})
-		c.leadWith(process9, 1, func(*Append, kernel.Completion, uint64) error {
-			close(arrived)
+		var attempts atomic.Int32
+		c.leadWith(process9, 1, func(a *Append, done kernel.Completion, token uint64) error {
+			if attempts.Add(1) == 1 {
+				close(arrived)
+			} else if !unreachable {
+				return confirm(a, done, token)
+			}
 			return nil
 		})
 		var out outcomes
@@ -93,8 +99,8 @@ func TestBrokenStreamToProcess(t *testing.T) {
 		<-arrived
 		o.unreachable.Store(unreachable)
 		n.breakStreams()
-		if err := out.await(t, 1)[0].Err; (err == nil) != unreachable {
-			t.Errorf("unreachable=%v: outcome = %v, want success only if the node is unreachable", unreachable, err)
+		if err := out.await(t, 1)[0].Err; err != nil {
+			t.Errorf("unreachable=%v: outcome = %v, want success", unreachable, err)
 		}
 	}
 }

@@ -195,7 +195,12 @@ type AppendBatch struct {
 	Appends []*Append              `protobuf:"bytes,1,rep,name=appends,proto3" json:"appends,omitempty"`
 	// client identifies the node's datagroup.Client in the first message, which has no appends. A new
 	// stream replaces its previous one.
-	Client        uint64 `protobuf:"fixed64,2,opt,name=client,proto3" json:"client,omitempty"`
+	Client uint64 `protobuf:"fixed64,2,opt,name=client,proto3" json:"client,omitempty"`
+	// first, in the first message, is the number of the stream's first append. The others follow it.
+	First uint64 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	// floor is the lowest number whose outcome the client lacks. If it is below first, the leader's
+	// first message has the outcomes of those from floor on that were applied; the rest never will be.
+	Floor         uint64 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -240,6 +245,20 @@ func (x *AppendBatch) GetAppends() []*Append {
 func (x *AppendBatch) GetClient() uint64 {
 	if x != nil {
 		return x.Client
+	}
+	return 0
+}
+
+func (x *AppendBatch) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *AppendBatch) GetFloor() uint64 {
+	if x != nil {
+		return x.Floor
 	}
 	return 0
 }
@@ -602,7 +621,7 @@ func (x *AppendOutcomes) GetRuns() []*AppendRun {
 	return nil
 }
 
-// AppendRun is the outcome of consecutive appends, which are numbered from 0 on each stream.
+// AppendRun is the outcome of consecutive appends.
 type AppendRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
@@ -1939,10 +1958,12 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x13AwaitRejoinsRequest\x12\x1d\n" +
 	"\n" +
 	"data_group\x18\x01 \x01(\rR\tdataGroup\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\x06R\x06leader\"Z\n" +
+	"\x06leader\x18\x02 \x01(\x06R\x06leader\"\x86\x01\n" +
 	"\vAppendBatch\x123\n" +
 	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
-	"\x06client\x18\x02 \x01(\x06R\x06client\"\xeb\x02\n" +
+	"\x06client\x18\x02 \x01(\x06R\x06client\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
+	"\x05floor\x18\x04 \x01(\x04R\x05floor\"\xeb\x02\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
 	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +

@@ -33,10 +33,10 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Streams is served by a group's leader for one term. Each node opens at most one stream of each
-// kind, and the leader accepts it with an empty message.
+// kind, and the leader accepts it with its first message.
 type StreamsClient interface {
-	// Append stores appends in order. If it ends with "not leader", the appends without an outcome
-	// were not applied; after any other end their outcome is unknown.
+	// Append stores numbered appends in order. If it ends with "not leader", the appends without an
+	// outcome were not applied. After any other end, the first answer on the next stream tells.
 	Append(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendBatch, AppendOutcomes], error)
 	// Consume carries all of a node's consumers. They leave their share groups when it ends.
 	Consume(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumerRequests, ConsumerEvents], error)
@@ -94,10 +94,10 @@ func (c *streamsClient) AwaitRejoins(ctx context.Context, in *AwaitRejoinsReques
 // for forward compatibility.
 //
 // Streams is served by a group's leader for one term. Each node opens at most one stream of each
-// kind, and the leader accepts it with an empty message.
+// kind, and the leader accepts it with its first message.
 type StreamsServer interface {
-	// Append stores appends in order. If it ends with "not leader", the appends without an outcome
-	// were not applied; after any other end their outcome is unknown.
+	// Append stores numbered appends in order. If it ends with "not leader", the appends without an
+	// outcome were not applied. After any other end, the first answer on the next stream tells.
 	Append(grpc.BidiStreamingServer[AppendBatch, AppendOutcomes]) error
 	// Consume carries all of a node's consumers. They leave their share groups when it ends.
 	Consume(grpc.BidiStreamingServer[ConsumerRequests, ConsumerEvents]) error

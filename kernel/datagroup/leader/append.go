@@ -79,6 +79,11 @@ func (l *Leader) Wait(stop <-chan struct{}) error {
 	return l.store.Wait(stop)
 }
 
+// NewSender implements datagroup.Leader.
+func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagroup.Sender {
+	return store.NewSender(l.store, l.term, client, first, done)
+}
+
 // Append implements datagroup.Group. It never blocks.
 func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
 	if len(a.Puts) > 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -24,6 +25,7 @@ type Leader struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	ready    atomic.Bool
+	alone    atomic.Bool // see Alone
 
 	// Share groups created up to the revision inherited may have consumers that are about to
 	// rejoin, until rejoinBy.
@@ -69,7 +71,9 @@ func (l *Leader) run() {
 	if h.hasPeers(l.store) {
 		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
 	}
+	l.alone.Store(!hasPeers(l.store))
 	l.ready.Store(true)
+	l.noteReplicas(h.cfg.View.State())
 	for _, fn := range h.onLead {
 		fn(l)
 	}
@@ -100,6 +104,17 @@ func leads(store *store.Replica) bool {
 func hasPeers(store *store.Replica) bool {
 	raft := store.Raft()
 	return raft != nil && !raft.Alone()
+}
+
+// Alone implements datagroup.Leader.
+func (l *Leader) Alone() bool { return l.alone.Load() }
+
+// noteReplicas ends Alone for the term when the catalog assigns a second replica, which is before that
+// one can vote.
+func (l *Leader) noteReplicas(state *catalog.State) {
+	if g, ok := state.DataGroup(l.location.Group); ok && len(g.Replicas) > 1 {
+		l.alone.Store(false)
+	}
 }
 
 // Context returns a context that ends with the term.

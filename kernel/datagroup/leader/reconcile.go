@@ -114,6 +114,7 @@ func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 	if !l.ready.Load() { // the first pass is still to come
 		return
 	}
+	l.noteReplicas(after)
 	note := func(id kernel.TopicID, all bool, group string) {
 		t, ok := after.TopicByID(id)
 		if !ok {

@@ -85,12 +85,6 @@ func (s *Supervisor[K]) Close() {
 	s.terms.Close()
 }
 
-// Leads reports whether this node leads a data group. It takes no lock.
-func (s *Supervisor[K]) Leads(loc kernel.Location) bool {
-	_, ok := s.terms.At(loc)
-	return ok
-}
-
 // Worker returns the worker of a job, or nil unless it runs on this node.
 func (s *Supervisor[K]) Worker(key K) Worker {
 	s.mu.Lock()

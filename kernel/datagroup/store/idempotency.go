@@ -70,6 +70,7 @@ func (d *pendingEntry) post(body []byte, done kernel.Completion, token uint64) {
 	d.commands = append(d.commands, body)
 	d.proposal.commands = append(d.proposal.commands, nil) // keeps the answers in step
 	if done != nil {
+		d.number(done, token, nil)
 		d.proposal.pend = append(d.proposal.pend, pending{done: done, token: token, batch: noBatch, needsKV: true})
 	}
 }

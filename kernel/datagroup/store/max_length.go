@@ -202,7 +202,7 @@ func (rep *Replica) appendPartly(p *publication) error {
 	for {
 		open, full := rep.prop.split(p.set, int64(len(p.r.Value)))
 		if len(full) > 0 && p.done != nil {
-			p.done = &overflowed{to: p.done, token: p.token}
+			p.done = &Amended{To: p.done, Err: errQueueFull}
 		}
 		rep.refused(full, p.r)
 		switch {
@@ -258,23 +258,6 @@ func (p *proposer) split(set *TargetSet, bytes int64) (open []PartitionID, full 
 	}
 	return open, full
 }
-
-// overflowed reports errQueueFull once the other targets have completed.
-type overflowed struct {
-	to    kernel.Completion
-	token uint64
-}
-
-// Completed implements kernel.Completion.
-func (o *overflowed) Completed(_ uint64, res kernel.Result) {
-	if res.Err == nil {
-		res.Err = errQueueFull
-	}
-	o.to.Completed(o.token, kernel.Result{Offset: -1, Err: res.Err})
-}
-
-// Flush implements kernel.Completion.
-func (o *overflowed) Flush() { o.to.Flush() }
 
 // sizes holds cumulative payload sizes for a byte-limited window, 8 bytes per record
 // from the ack floor. It is filled on first use and as records arrive.

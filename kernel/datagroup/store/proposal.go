@@ -126,6 +126,7 @@ type batch struct {
 
 // pendingEntry is a log entry being filled. The proposer owns it.
 type pendingEntry struct {
+	senders  []senderSection
 	batches  []*batch
 	trims    []byte // trim sections
 	settles  []byte // settlement sections
@@ -192,13 +193,19 @@ func (b *batch) flag(r *kernel.Record) {
 // addCompletion registers a completion for a record of b.
 func (d *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *batch, delta int32, needsKV bool) {
 	if done != nil {
+		d.number(done, token, b)
 		d.proposal.pend = append(d.proposal.pend, pending{done: done, token: token, batch: b.index, delta: delta, needsKV: needsKV})
 	}
 }
 
 // encode makes the entry. The slice is new: the log keeps it.
 func (d *pendingEntry) encode(h entry.Header) []byte {
-	size := entry.HeaderSize + len(d.trims) + len(d.settles)
+	var short [256]byte
+	senders := short[:0]
+	for i := range d.senders {
+		senders = entry.AppendSenderSection(senders, &d.senders[i].Appends)
+	}
+	size := entry.HeaderSize + len(senders) + len(d.trims) + len(d.settles)
 	for _, b := range d.batches {
 		size += entry.BatchSectionSize(len(b.targets), b.size())
 		size += keySectionSize(&b.key) + b.transaction.SectionSize()
@@ -206,7 +213,7 @@ func (d *pendingEntry) encode(h entry.Header) []byte {
 	for _, c := range d.commands {
 		size += 1 + 5 + len(c)
 	}
-	data := h.Append(make([]byte, 0, size))
+	data := append(h.Append(make([]byte, 0, size)), senders...)
 	for _, b := range d.batches {
 		if b.key.Session != "" {
 			data = entry.AppendQoS2Section(data, &b.key)

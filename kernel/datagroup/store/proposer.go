@@ -90,7 +90,7 @@ func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Comp
 	first := e.first
 	n, size := p.sizeOf(set, raw)
 	p.mu.Lock()
-	if err := p.admit(); err != nil {
+	if err := p.admitAppend(done); err != nil {
 		p.mu.Unlock()
 		return err
 	}
@@ -299,10 +299,7 @@ func (p *proposer) failed(counter uint64, cause error) {
 	if errors.Is(cause, raftgroup.ErrNotApplied) {
 		p.remove(f)
 		p.release(f)
-		if f.term == p.term && len(f.settles) > 0 {
-			p.retry(f)
-		}
-		f.Err = errNotApplied
+		p.notApplied(f)
 		p.out.post(f)
 	} else {
 		f.unknown = true
@@ -314,6 +311,25 @@ func (p *proposer) failed(counter uint64, cause error) {
 	p.missing(came) // the term may have been reached before this call
 	if wait {
 		p.delay() // send later, because the caller may be inside Propose
+	}
+}
+
+// notApplied gives a proposal that outcome, and repeats its settlements. The caller holds mu.
+func (p *proposer) notApplied(f *proposal) {
+	if f.term == p.term && len(f.settles) > 0 {
+		p.retry(f)
+	}
+	f.Err = errNotApplied
+}
+
+// Reject implements fsm.Proposer.
+func (p *proposer) Reject(taken fsm.Proposal) {
+	p.mu.Lock()
+	p.notApplied(taken.(*proposal))
+	wait := p.later()
+	p.mu.Unlock()
+	if wait {
+		p.delay()
 	}
 }
 
@@ -504,7 +520,7 @@ func (p *proposer) append(pub *publication, most int) error {
 		size += n
 	}
 	p.mu.Lock()
-	if err := p.admit(); err != nil {
+	if err := p.admitAppend(pub.done); err != nil {
 		p.mu.Unlock()
 		return err
 	}
@@ -615,11 +631,12 @@ func (p *proposer) recycle(d *pendingEntry) {
 	}
 	clear(d.batches)
 	clear(d.commands)
+	clear(d.senders)
 	settles := d.settles[:0]
 	if cap(settles) > 2*settleCap {
 		settles = nil
 	}
-	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], settles: settles, trims: d.trims[:0]}
+	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], senders: d.senders[:0], settles: settles, trims: d.trims[:0]}
 	if len(p.spareEntries) < keepSpareEntries {
 		p.spareEntries = append(p.spareEntries, d)
 	}

@@ -185,7 +185,7 @@ func (t *truth) checkPartition(p *partition) {
 			t.w.failf("partition %d: record %d is stored after a record sent later than its confirm", p.ID, token)
 		}
 		began = max(began, s.began)
-		if len(s.tries) == 1 {
+		if len(s.tries) == 1 || s.numbered {
 			conn := s.tries[0].conn
 			if before, ok := last[conn]; ok && before > token {
 				t.w.failf("partition %d: record %d comes after %d of the same connection", p.ID, token, before)

@@ -72,5 +72,5 @@ func TestClusterHistoriesCatch(t *testing.T) {
 		Env:     []string{"TRIVIUM_HISTORIES=1000", "TRIVIUM_SEED=1"},
 		Finding: `--- FAIL: TestClusterHistories.*\n.*`,
 	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown", "no-lease", "stale-trims", "local-catalog", "no-fsync",
-		"claims-not-withheld", "claims-end-at-first", "late-claims")
+		"claims-not-withheld", "claims-end-at-first", "late-claims", "sender-forgets-appends")
 }

@@ -53,7 +53,7 @@ func (w *world) setUp() bool {
 		return false
 	}
 	w.clients = append(w.clients, &wplain{wconn{w: w}}, &wplain{wconn{w: w}}, &wnamer{wconn: wconn{w: w}}, &wkeys{wconn: wconn{w: w}},
-		&wproducer{wconn: wconn{w: w}, first: true}, &wsession{wconn: wconn{w: w}})
+		&wproducer{wconn: wconn{w: w}, first: true}, &wsession{wconn: wconn{w: w}}, &wsender{wconn: wconn{w: w}, base: 1})
 	for _, g := range w.truth.groups {
 		for range 1 + w.rng.Intn(2) {
 			w.subscribe(g, w.rng.Intn(8) == 0)

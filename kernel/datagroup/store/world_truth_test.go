@@ -22,6 +22,7 @@ type truth struct {
 	w              *world
 	events         int               // logical clock
 	entries        map[uint64]uint64 // hashes of committed entries by index
+	lastNumber     uint64            // of the applied appends of wsender
 	tokens         map[uint64]bool   // committed records
 	tombed         map[uint64]bool   // records with a committed dead letter
 	sent           []*wsent          // by token
@@ -39,8 +40,9 @@ type wsent struct {
 	token     uint64
 	parts     []PartitionID
 	tries     []*attempt
-	began     int // logical time of the first attempt
-	confirmed int // logical time of the first confirm; 0 if none
+	numbered  bool // all its attempts keep their order
+	began     int  // logical time of the first attempt
+	confirmed int  // logical time of the first confirm; 0 if none
 }
 
 // attempt is one publish of a message.
@@ -134,6 +136,10 @@ func (t *truth) committed(l *raft.Log) {
 	}
 	for r.Next() {
 		switch r.Kind {
+		case entry.SectionSender:
+			if !t.continues(&r, l.Term) {
+				return
+			}
 		case entry.SectionBatch:
 			t.batch(&r)
 		case entry.SectionSettlement:

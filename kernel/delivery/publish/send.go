@@ -112,7 +112,7 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 }
 
 // planRetain adds the write of the retained message to the append to the home group, and moves
-// that to the front, so that nothing is stored if a local leader refuses it.
+// that to the front, so that nothing is stored if a direct call refuses it.
 func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 	put, err := retained.Put(p.tenant, name, r)
 	if err != nil {
@@ -139,15 +139,15 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 			return err
 		}
 		// The first append checks for itself. A route must not send on, and no inbox may store the
-		// message, before the answer is known, which only a local leader gives at once.
+		// message, before the answer is known, which only a direct call gives at once.
 		if !a.key.Atomic || i == 0 && !p.atomic && !hasInboxes || a.set == nil || a.names != nil || !a.isBounded(p.s.cfg.View) {
 			continue
 		}
-		_, local := p.s.cfg.Host.Leader(a.location)
-		if i == 0 && local {
+		direct := p.s.cfg.Groups.Direct(a.location)
+		if i == 0 && direct {
 			continue
 		}
-		if err := p.checkCapacity(a.target, r, p.atomic && !local); err != nil {
+		if err := p.checkCapacity(a.target, r, p.atomic && !direct); err != nil {
 			return err
 		}
 	}

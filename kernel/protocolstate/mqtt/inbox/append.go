@@ -142,19 +142,11 @@ func skip(replica *store.Replica, a *datagroup.Append, unmatched bool, done kern
 		return nil
 	}
 	if done != nil && unmatched {
-		done = unmatchedCompletion{done}
+		done = &store.Amended{To: done, Unmatched: true}
 	}
 	key := a.Key
 	key.ID = kernel.DedupID{}
 	return replica.AppendWithKV(nil, nil, a.Puts, key, done, token)
-}
-
-// unmatchedCompletion sets Result.Unmatched.
-type unmatchedCompletion struct{ kernel.Completion }
-
-// Completed implements kernel.Completion.
-func (u unmatchedCompletion) Completed(token uint64, res kernel.Result) {
-	u.Completion.Completed(token, kernel.Result{Offset: -1, Err: res.Err, Unmatched: res.Err == nil})
 }
 
 // chunkBytes is the size from which appendBatch starts another batch.
@@ -197,6 +189,10 @@ func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, bat
 	})
 	err = cmp.Or(failed, err)
 	if err == nil && chunk.Count() > 0 {
+		if !stored { // with done itself, the append keeps its number; see store.Sender
+			chunk.SetAttributes(record.AttrBrokerEncoded)
+			return replica.AppendBatchOnce(set, chunk.Bytes(), id, done, token)
+		}
 		err = appendChunk()
 	}
 	if err != nil && !stored {

@@ -21,6 +21,7 @@ const (
 	SectionTrim       = 4 // a partition's start moves up
 	SectionQoS2       = 5 // the next batch is an inbound QoS 2 publish
 	SectionID         = 6 // the batch that follows has a deduplication id
+	SectionSender     = 7 // the numbered appends of one sender; these sections come first
 
 	SectionTransaction = 30 // the next batch belongs to a transaction
 )
@@ -105,7 +106,7 @@ type Section struct {
 	Start     int64                 // trim
 	Key       kernel.IdempotencyKey // QoS 2, ID
 	Number    uint64                // transaction
-	Body      []byte                // batch, settlement, command; the ID of a transaction
+	Body      []byte                // batch, settlement, command, sender; the ID of a transaction
 	Off       int                   // position of body in the entry
 }
 
@@ -145,7 +146,7 @@ func (r *Reader) Next() bool {
 		}
 	case SectionSettlement:
 		r.Group, r.Partition = ShareGroupID(r.Uint()), PartitionID(r.Uint())
-	case SectionCommand:
+	case SectionCommand, SectionSender:
 	case SectionTransaction:
 		r.Number = r.Uint()
 	case SectionTrim:

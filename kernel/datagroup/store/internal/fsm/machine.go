@@ -49,6 +49,7 @@ type Machine struct {
 	nextPartition PartitionID
 	nextGroup     ShareGroupID
 	producers     dedup.Producers
+	senders       dedup.Senders
 	transactional map[PartitionID]*Partition // those that have had a transaction
 	packetIDs     packetIDTables
 	ids           dedup.IDTable
@@ -64,6 +65,7 @@ type Machine struct {
 
 	// State of the running Apply.
 	reader      entry.Reader
+	numbered    numbered
 	key         kernel.IdempotencyKey // idempotency key of the next batch
 	transaction entry.Section         // of the next batch; its Number is 0 if there is none
 	batches     uint64                // batches of the entry so far
@@ -150,7 +152,18 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	m.Metrics.Entries.Add(1)
 	m.Metrics.Bytes.Add(uint64(len(e.Data)))
 	m.sinceFlush.Add(int64(len(e.Data)))
-	for r.Next() {
+	more, err := m.readSenders()
+	if err != nil {
+		return err
+	}
+	if !m.admitSenders() {
+		if m.proposal != nil {
+			m.Proposer.Reject(m.proposal)
+			m.complete()
+		}
+		return nil
+	}
+	for ; more; more = r.Next() {
 		if err := m.applySection(&r.Section); err != nil {
 			return err
 		}
@@ -158,6 +171,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	if r.Err() != nil {
 		return r.Err()
 	}
+	m.recordSenders()
 	if m.body != nil {
 		m.body.Shorten(m.bodyEnd) // one small record must not keep the entry's KV writes in memory
 	}
@@ -181,6 +195,8 @@ func (m *Machine) applySection(s *entry.Section) error {
 		s.Key.ID = m.key.ID
 		m.key = s.Key
 		return checkKey(&s.Key)
+	case entry.SectionSender:
+		return fmt.Errorf("%w: a sender section follows another kind", entry.ErrFormat)
 	case entry.SectionID:
 		m.key.ID = s.Key.ID
 	case entry.SectionTransaction:
@@ -262,6 +278,9 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 	if m.proposal != nil {
 		o := m.proposal.outcome()
 		o.Results = append(o.Results, res)
+	}
+	if n := &m.numbered; len(n.sections) > 0 {
+		n.results = append(n.results, res)
 	}
 	return nil
 }

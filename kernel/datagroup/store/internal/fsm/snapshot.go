@@ -21,6 +21,7 @@ import (
 
 // Optional sections that follow the producer state, each a kind byte and its content.
 const (
+	partSenders      = 10
 	partInboundQoS2  = 20
 	partOutboundQoS2 = 21
 	partTransactions = 30
@@ -93,6 +94,9 @@ func (m *Machine) Snapshot() *Snapshot {
 		}
 	}
 	f.tail = m.producers.AppendTo(f.tail)
+	if m.senders.Len() > 0 {
+		f.tail = codec.AppendBytes(append(f.tail, partSenders), m.senders.AppendTo(nil))
+	}
 	f.tail = codec.AppendBytes(append(f.tail, partInboundQoS2), m.packetIDs.appendTo(nil))
 	f.tail = codec.AppendBytes(append(f.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
 	f.transactions = m.snapshotTransactions()
@@ -241,6 +245,7 @@ func (m *Machine) Clear() {
 		m.dropTopic(id)
 	}
 	clear(m.packetIDs)
+	m.senders = dedup.Senders{}
 	m.sinceFlush.Store(0)
 	m.nextFlush = m.FlushBytes
 }
@@ -363,6 +368,8 @@ func (m *Machine) decodeParts(d *entry.Decoder) {
 		kind := d.Byte()
 		part := entry.NewDecoder(d.Prefixed())
 		switch kind {
+		case partSenders:
+			m.senders.Decode(part)
 		case partInboundQoS2:
 			m.packetIDs.decode(part)
 		case partOutboundQoS2:

@@ -91,6 +91,7 @@ type Writer struct {
 	holds    []*Hold         // checkpoints protected by backups
 	excluded map[uint64]bool // segments that cannot be compacted
 	queue    []*Job
+	resets   atomic.Uint64 // calls of Reset; written under mu
 	warned   bool          // about the length of queue, since it was last empty
 	waiting  atomic.Int32  // length of queue
 	wake     chan struct{} // capacity 1
@@ -153,6 +154,10 @@ func (w *Writer) Wake() { kernel.Signal(w.wake) }
 
 func (w *Writer) post(j *Job) {
 	w.mu.Lock()
+	if j.resets != w.resets.Load() { // its log was replaced while a shard had not reached it
+		w.mu.Unlock()
+		return
+	}
 	w.queue = append(w.queue, j)
 	w.waiting.Store(int32(len(w.queue)))
 	warn := len(w.queue) > maxPendingFlushes && !w.warned
@@ -292,6 +297,7 @@ func (w *Writer) Reset(manifest *log.Manifest) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.queue, w.kept = nil, []Files{{manifest, w.Keys.Chain}}
+	w.resets.Add(1)
 	w.Fetcher.NeedInput(0)
 	w.waiting.Store(0)
 	w.merging.Store(0)
@@ -344,6 +350,7 @@ type Tables interface {
 // shard and the completer have reached that entry, which keeps the jobs in log order.
 type Job struct {
 	writer *Writer
+	resets uint64 // Writer.resets when the job began
 	index  uint64
 	plan   *log.Plan
 	left   atomic.Int32 // shards and completer that have not reached index
@@ -362,7 +369,7 @@ type Job struct {
 // NewFlush returns the job that writes plan and a checkpoint at index. bytes is the log
 // size since the previous flush. Each shard must call AddWindows, and the completer Reached.
 func (w *Writer) NewFlush(index uint64, bytes int64, plan *log.Plan, tables Tables, shards int) *Job {
-	j := &Job{writer: w, index: index, plan: plan, bytes: bytes, tables: tables, windows: make([][]Window, shards)}
+	j := &Job{writer: w, resets: w.resets.Load(), index: index, plan: plan, bytes: bytes, tables: tables, windows: make([][]Window, shards)}
 	j.left.Store(int32(shards) + 1)
 	return j
 }
@@ -371,7 +378,7 @@ func (w *Writer) NewFlush(index uint64, bytes int64, plan *log.Plan, tables Tabl
 // partition. Each shard and the completer must call Reached.
 func (w *Writer) NewMerge(index uint64, plan *log.Plan, ids []uint64, partition entry.PartitionID, shards int) *Job {
 	w.merging.Store(max(w.Now(), 1)) // also for a follower, which may become the leader
-	j := &Job{writer: w, index: index, plan: plan, merge: true, ids: ids, partition: partition}
+	j := &Job{writer: w, resets: w.resets.Load(), index: index, plan: plan, merge: true, ids: ids, partition: partition}
 	j.left.Store(int32(shards) + 1)
 	return j
 }

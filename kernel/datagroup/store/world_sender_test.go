@@ -1,0 +1,129 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+)
+
+const simSender = 9
+
+// wsender numbers its appends. After an error or a disconnect it asks the leader which were applied,
+// and sends the others again.
+type wsender struct {
+	wconn
+	order  int // its address is the connection of all attempts, which keep their order
+	sender *Sender
+	recall <-chan fsm.CommandResult // of the barrier of Sender.Recall
+	queue  []*wsent                 // not confirmed; the first len(tries) have the numbers from base on
+	tries  []*attempt
+	base   uint64
+}
+
+func (p *wsender) leave() {
+	if p.sender != nil {
+		p.sender.Close()
+	}
+	p.life, p.sender, p.recall = nil, nil, nil
+}
+
+func (p *wsender) act() {
+	if p.life != nil && (p.life.gone || !p.life.serves()) {
+		p.leave()
+	}
+	if !p.connect() || !p.resume() {
+		return
+	}
+	for len(p.tries) > 0 && p.queue[0].confirmed != 0 {
+		p.queue, p.tries = p.queue[1:], p.tries[1:]
+		p.base++
+	}
+	p.sender.Forget(p.base)
+	for n := p.w.rng.Intn(4); n > 0 && !p.w.last && len(p.queue) < 12; n-- {
+		s := p.w.truth.newSent(p.w.truth.someParts()...)
+		s.numbered = true
+		p.queue = append(p.queue, s)
+	}
+	for sender, g := p.sender, p.life.g; p.sender == sender && len(p.tries) < len(p.queue); {
+		s, number := p.queue[len(p.tries)], p.base+uint64(len(p.tries))
+		p.tries = append(p.tries, p.w.truth.try(s, p.life, &p.order, nil))
+		if err := g.Append(g.Targets(s.parts...), numbered(s.token), sender, number); err != nil {
+			p.leave()
+		}
+	}
+}
+
+// resume opens a Sender, and resolves the appends in doubt as Sender.Recall does, but without blocking.
+func (p *wsender) resume() bool {
+	g, first := p.life.g, p.base+uint64(len(p.tries))
+	if p.sender == nil {
+		done := &wsenderOutcomes{p: p}
+		p.sender = NewSender(g, g.prop.term, simSender, first, done)
+		done.sender = p.sender
+		var err error
+		if p.recall, err = g.prop.commandIn(g.prop.term, fsm.BarrierCommand()); err != nil {
+			p.leave()
+			return false
+		}
+	}
+	if p.recall == nil {
+		return true
+	}
+	select {
+	case res := <-p.recall:
+		if res.Err != nil {
+			p.leave()
+			return false
+		}
+	default:
+		return false
+	}
+	applied := g.fsm.SenderOutcomes(simSender, p.base, first)
+	for i, a := range p.tries {
+		switch {
+		case i >= len(applied):
+			a.refused = true
+		case !a.answered:
+			a.Completed(0, applied[i])
+		}
+	}
+	p.queue = slices.DeleteFunc(p.queue, func(s *wsent) bool { return s.confirmed != 0 })
+	p.recall, p.tries, p.base = nil, nil, first
+	return true
+}
+
+func (p *wsender) done() bool {
+	p.act()
+	return len(p.queue) == 0
+}
+
+// wsenderOutcomes receives the outcomes of one Sender. Those of an earlier one are lost.
+type wsenderOutcomes struct {
+	p      *wsender
+	sender *Sender
+}
+
+func (o *wsenderOutcomes) Completed(number uint64, res kernel.Result) {
+	switch p := o.p; {
+	case p.sender != o.sender:
+	case res.Err != nil:
+		p.leave()
+	default:
+		p.tries[number-p.base].Completed(0, res)
+	}
+}
+
+func (*wsenderOutcomes) Flush() {}
+
+// continues reports whether an entry has an effect, given its sender section.
+func (t *truth) continues(r *entry.Reader, term uint64) bool {
+	var a entry.Appends
+	entry.NewDecoder(r.Body).Appends(&a)
+	if r.Term != term || a.First != t.lastNumber+1 && (a.First <= t.lastNumber || a.Floor < a.First) {
+		return false
+	}
+	t.lastNumber = a.Last
+	return true
+}
