@@ -379,11 +379,13 @@ func TestShareMemberOfQueue(t *testing.T) {
 	_, err = ch.QueueDeclarePassive(f.topic, true, false, false, false, nil) // waits for the reject
 	must(t, err)
 	m := f.newMember()
-	m.wantRecords("0/0#2 0/1#1 0/2#1")
+	m.wantRecords("0/0#2") // a last attempt is made alone
+	f.want("release", m.ack(0, 0, release), nil)
+	m.wantRecords("0/1#1 0/2#1")
 	if q, err := ch.QueueDeclarePassive(f.topic, true, false, false, false, nil); err != nil || q.Consumers != 1 || q.Messages != 0 {
 		t.Fatalf("queue is %+v, %v; want one consumer and no ready messages", q, err)
 	}
-	f.want("ack", m.ack(0, 2, release, reject, accept), nil)
+	f.want("ack", m.ack(1, 2, reject, accept), nil)
 	letters, err := ch.Consume(dead, "", true, false, false, false, nil)
 	must(t, err)
 	for i, want := range []string{"delivery_limit", "rejected"} {
