@@ -1,0 +1,48 @@
+package corruption
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+)
+
+func TestBackupsAreIncompleteUntilTheLossOfASegmentIsAccepted(t *testing.T) {
+	slow.Skip(t)
+	b, count := corruptLog(t)
+	backUp := func(at *harness.Broker, code int, want ...string) (dir string) {
+		t.Helper()
+		dir = t.TempDir()
+		expectOutput(t, code, []string{"backup", "--url", "http://" + at.HTTP, "--to", dir, "--rate", "0"}, want...)
+		return dir
+	}
+	accept := func() {
+		t.Helper()
+		b.Stop()
+		expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"})
+		b.Run()
+	}
+	backUp(b, 1, "incomplete")
+	accept()
+	harness.Wait(t, 3*harness.Timeout, "the rewrite", func() bool { return strings.Contains(b.Output(), "accepted the loss") })
+	if got := b.Discards(t)["lost"]; got != len(lost) {
+		t.Errorf("%d records count as lost, want %d", got, len(lost))
+	}
+	rest(t, count, offsets(t, b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())), count-len(lost)))
+	backUp(b, 0)
+
+	b.Stop()
+	for _, name := range files(t, b, "group-1/segments/*.seg") {
+		must(t, os.Remove(name))
+	}
+	b.Run()
+	backUp(b, 1, "incomplete")
+	accept()
+	dir := t.TempDir()
+	expectOutput(t, 0, []string{"restore", "--from", backUp(b, 0), "--data", dir})
+	backUp(harness.Start(t, "--data", dir), 0)
+}
