@@ -34,15 +34,17 @@ type migration struct {
 	dryRun, force, finish bool
 	pull                  []string
 
-	consumed map[queueName]bool   // queues that were seen with consumers
 	reported map[queueName]string // the latest line about each queue
 	totals   string               // the latest line about all
 }
 
 type queueName struct{ vhost, name string }
 
+// String names the queue in the output.
+func (q queueName) String() string { return fmt.Sprintf("queue '%s' in vhost '%s'", q.name, q.vhost) }
+
 func (a *app) migrateCommand() *cobra.Command {
-	m := &migration{a: a, consumed: map[queueName]bool{}, reported: map[queueName]string{}}
+	m := &migration{a: a, reported: map[queueName]string{}}
 	var amqpURL, caFile string
 	cmd := a.verb("rabbitmq URL", "Copy the definitions and messages of a running RabbitMQ", 1, 1, func(c *client, args []string) (err error) {
 		if m.source, err = openRabbitMQ(c.ctx, args[0], amqpURL, caFile); err != nil {
@@ -59,8 +61,8 @@ Run the command again to resume, and with --finish when all clients have switche
 	f := cmd.Flags()
 	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be imported and pulled, and change nothing")
 	f.BoolVar(&m.force, "force", false, "also pull queues that have consumers or are not durable")
-	f.StringArrayVar(&m.pull, "pull", nil, "pull this `queue` even if it has consumers or looks like a retry queue; may be repeated")
-	f.BoolVar(&m.finish, "finish", false, "wait until RabbitMQ's queues are empty, and delete the shovels of the migration")
+	f.StringArrayVar(&m.pull, "pull", nil, "pull this `queue` even if it has consumers or a message TTL; may be repeated")
+	f.BoolVar(&m.finish, "finish", false, "pull every queue, compare both brokers, and succeed only if nothing is left behind")
 	f.StringVar(&amqpURL, "amqp-url", "", "`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies RabbitMQ")
 	return noun("migrate", "Migrate from another broker", cmd, a.migrateMosquittoCommand())
@@ -77,38 +79,51 @@ func (m *migration) run() error {
 	if err != nil {
 		return err
 	}
-	if len(shovels) > 0 || m.finish {
-		m.printf("resuming with %d shovels; the definitions are not imported again", len(shovels))
-	} else if err := m.importDefinitions(); err != nil {
+	first := len(shovels) == 0 && !m.finish
+	if !first {
+		m.printf("resuming with %d shovels; only the definitions that Trivium lacks are imported", len(shovels))
+	}
+	if _, err := m.importDefinitions(first); err != nil {
 		return err
 	}
+	switch {
+	case m.dryRun:
+		_, err := m.check()
+		return err
+	case m.finish:
+		return m.runFinish()
+	}
 	// A message in transit is in no count, so one check is not enough.
-	for ready, answered := 0, time.Now(); ready < 2; {
-		done, err := m.check()
-		switch {
-		case m.dryRun:
+	for ready := false; ; {
+		now, err := m.checkWithRetries()
+		if err != nil {
 			return err
-		case err == nil:
-			answered = time.Now()
-		case !isTemporary(err) || time.Since(answered) > retryLimit:
-			return err
-		default:
-			m.report(queueName{}, "retrying: "+err.Error())
 		}
-		ready++
-		if !done {
-			ready = 0
+		if ready && len(now.pending) == 0 {
+			break
 		}
+		ready = len(now.pending) == 0
 		if err := sleep(m.c.ctx, migrationInterval); err != nil {
 			return err
 		}
 	}
-	if m.finish {
-		return m.deleteShovels()
-	}
 	m.printf("Clients can switch to Trivium now. The shovels keep pulling what is still published to RabbitMQ.")
 	m.printf("When all clients have switched, run this command again with --finish.")
 	return nil
+}
+
+// checkWithRetries repeats check while a broker does not answer, for up to retryLimit.
+func (m *migration) checkWithRetries() (survey, error) {
+	for began := time.Now(); ; {
+		now, err := m.check()
+		if err == nil || !isTemporary(err) || time.Since(began) > retryLimit {
+			return now, err
+		}
+		m.report(queueName{}, "retrying: "+err.Error())
+		if err := sleep(m.c.ctx, migrationInterval); err != nil {
+			return now, err
+		}
+	}
 }
 
 // isTemporary reports whether a broker is restarting or unreachable.
@@ -150,72 +165,89 @@ func (m *migration) report(q queueName, line string) {
 	if q.name == "" {
 		m.printf("%s", line)
 	} else {
-		m.printf("queue '%s' in vhost '%s': %s", q.name, q.vhost, line)
+		m.printf("%s: %s", q, line)
 	}
 }
 
-// check starts the shovels that are due, prints the progress, and reports whether nothing is left
-// to wait for.
-func (m *migration) check() (done bool, err error) {
+// survey is the result of one check of all queues.
+type survey struct {
+	moved, left int64
+	pending     []string           // a line about each queue that is not done
+	starting    bool               // a shovel is
+	streams     map[queueName]bool // by the names of their shovels
+}
+
+// check starts the shovels that are due, and prints the progress.
+func (m *migration) check() (now survey, err error) {
 	queues, err := m.source.queues()
 	if err != nil {
-		return false, err
+		return now, err
 	}
 	shovels, err := m.shovels()
 	if err != nil {
-		return false, err
+		return now, err
 	}
-	var moved, left int64
-	pending := 0
+	now.streams = map[queueName]bool{}
 	for _, q := range queues {
 		if !m.selects(q.VHost) {
 			continue
 		}
-		var state queueState
-		if s, ok := shovels[queueName{q.VHost, shovelName(q.Name)}]; ok {
-			state = m.pulled(&q, &s)
-			moved += s.Moved
-		} else if state, err = m.decide(&q); err != nil {
-			return false, err
+		name, shovel := queueName{q.VHost, q.Name}, queueName{q.VHost, shovelName(q.Name)}
+		now.streams[shovel] = q.isStream()
+		var status *shovelStatus
+		if s, ok := shovels[shovel]; ok {
+			status = &s
+			now.moved += s.Moved
 		}
-		m.report(queueName{q.VHost, q.Name}, state.text)
-		left += state.left
+		var state queueState
+		switch {
+		case m.finish:
+			state, err = m.compare(&q, status)
+		case status != nil:
+			state = pulled(&q, status)
+		default:
+			state, err = m.decide(&q)
+		}
+		if err != nil {
+			return now, err
+		}
+		m.report(name, state.text)
+		now.left += state.left
+		now.starting = now.starting || state.starting
 		if !state.done {
-			pending++
+			now.pending = append(now.pending, fmt.Sprintf("%s: %s", name, state.text))
 		}
 	}
-	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues", moved, left, pending); totals != m.totals && !m.dryRun {
+	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues", now.moved, now.left, len(now.pending)); totals != m.totals && !m.dryRun {
 		m.totals = totals
 		m.printf("%s", totals)
 	}
-	return pending == 0, nil
+	return now, nil
 }
 
 // queueState is how far the migration of one queue is.
 type queueState struct {
-	text string
-	left int64
-	done bool
+	text     string
+	left     int64
+	starting bool // its shovel is
+	done     bool
 }
 
-// pulled returns the state of a queue that has a shovel.
-func (m *migration) pulled(q *sourceQueue, s *shovelStatus) queueState {
+// pulled returns the state of a queue that has a shovel, before the clients switch.
+func pulled(q *sourceQueue, s *shovelStatus) queueState {
 	switch {
 	case s.State == "blocked":
 		// Only consumers make room in a full queue, so clients must not wait for it.
-		full := strings.Contains(s.Reason, "length limit")
-		return queueState{text: "paused: " + s.Reason, left: *cmp.Or(s.Lag, &q.Messages), done: full && !m.finish}
+		return queueState{text: "paused: " + s.Reason, left: *cmp.Or(s.Lag, &q.Messages), done: strings.Contains(s.Reason, "length limit")}
 	case s.State == "stopped":
-		return queueState{text: "its shovel is stopped", left: q.Messages}
+		return queueState{text: "its shovel is stopped; --finish starts it", done: true}
 	case s.State != "running" || s.Lag == nil:
 		return queueState{text: "pulling", left: q.Messages}
-	case m.finish: // the management API also counts what other consumers hold
-		return queueState{text: "pulling", left: *s.Lag, done: *s.Lag == 0 && (q.Messages == 0 || q.Type == "stream")}
 	}
 	return queueState{text: "pulling", left: *s.Lag, done: *s.Lag <= switchLag && (s.Moved > 0 || *s.Lag == 0)}
 }
 
-// decide chooses what happens to a queue that has no shovel, and starts one if it is to be pulled.
+// decide chooses what happens to a queue without a shovel before the clients switch.
 func (m *migration) decide(q *sourceQueue) (queueState, error) {
 	named := slices.Contains(m.pull, q.Name)
 	switch {
@@ -223,31 +255,31 @@ func (m *migration) decide(q *sourceQueue) (queueState, error) {
 		return queueState{text: "skipped: it is exclusive", done: true}, nil
 	case isSubscription(q.Name):
 		return queueState{text: "skipped: it is an MQTT subscription", done: true}, nil
-	case q.AutoDelete && !named:
-		return queueState{text: "skipped: it is auto-delete, so a lost connection would delete its messages; --pull pulls it", done: true}, nil
-	case !q.Durable && !m.force && !named:
-		return queueState{text: "skipped: it is not durable; --force pulls it", done: true}, nil
+	case named || q.isStream():
+	case q.AutoDelete:
+		return queueState{text: "left for --finish: it is auto-delete, so a lost connection would delete its messages; --pull pulls it now", done: true}, nil
+	case !q.Durable && !m.force:
+		return queueState{text: "left for --finish: it is not durable; --force pulls it now", done: true}, nil
+	case q.setting("message-ttl") != nil:
+		// Pulling restarts the TTL. A retry would be late, and dead-lettered where its consumers are not yet.
+		return queueState{text: "left for --finish: it has a message TTL, so its messages may expire there; --pull pulls it now", done: true}, nil
 	}
-	counts, err := m.source.count(q)
-	if failure, ok := errors.AsType[*amqp091.Error](err); ok && failure.Code == amqp091.NotFound {
-		return queueState{text: "it is deleted or unavailable"}, nil
+	counts, found, err := m.source.count(q)
+	if err != nil || !found {
+		return queueState{text: "it is deleted or unavailable"}, err
 	}
-	if err != nil {
-		return queueState{}, err
+	ready := int64(counts.Messages)
+	if counts.Consumers > 0 && !m.force && !named && !q.isStream() {
+		return queueState{text: "left to its consumers, and pulled once they leave; --force pulls it now", left: ready, done: ready <= switchLag}, nil
 	}
-	name, ready := queueName{q.VHost, q.Name}, int64(counts.Messages)
-	m.consumed[name] = m.consumed[name] || counts.Consumers > 0
-	switch {
-	case named || q.Type == "stream":
-	case !m.consumed[name] && q.setting("message-ttl") != nil && q.setting("dead-letter-exchange") != nil:
-		return queueState{text: "left to drain: it is a retry queue with a TTL; --pull pulls it", left: ready, done: ready == 0}, nil
-	case counts.Consumers > 0 && !m.force:
-		return queueState{text: "left to its consumers, and pulled once they leave; --force pulls it now", left: ready, done: ready <= switchLag && !m.finish}, nil
-	}
+	return m.startPulling(q, ready)
+}
+
+func (m *migration) startPulling(q *sourceQueue, ready int64) (queueState, error) {
 	if m.dryRun {
 		return queueState{text: fmt.Sprintf("would pull %d messages", ready)}, nil
 	}
-	return queueState{text: "pulling", left: ready}, m.startShovel(q)
+	return queueState{text: "pulling", left: ready, starting: true}, m.startShovel(q)
 }
 
 func (m *migration) startShovel(q *sourceQueue) error {
@@ -256,25 +288,11 @@ func (m *migration) startShovel(q *sourceQueue) error {
 		"dest-uri": "amqp:///" + strings.ReplaceAll(path(q.VHost), "@", "%40"), "dest-queue": q.Name, "dest-queue-args": q.Arguments,
 		"dest-keep-address": true, "dest-wait-for-room": true, "prevent-loops": false,
 	}
-	if q.Type == "stream" {
+	if q.isStream() {
 		value["src-consumer-args"] = map[string]any{"x-stream-offset": "first"}
 	}
 	if err := m.c.put(path("parameters", "shovel", q.VHost, shovelName(q.Name)), map[string]any{"value": value}); err != nil {
 		return fmt.Errorf("create the shovel for queue '%s' in vhost '%s': %w", q.Name, q.VHost, err)
 	}
-	return nil
-}
-
-func (m *migration) deleteShovels() error {
-	shovels, err := m.shovels()
-	if err != nil {
-		return err
-	}
-	for name := range shovels {
-		if err := m.c.remove(shovelPath(name.vhost, name.name)); err != nil {
-			return err
-		}
-	}
-	m.printf("The migration is complete. Its %d shovels are deleted, and RabbitMQ can be stopped.", len(shovels))
 	return nil
 }

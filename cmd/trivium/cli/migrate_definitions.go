@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,33 +20,112 @@ func (d definition) text(key string) (s string) {
 // definitionsFile is an export whose sections are decoded only to be edited.
 type definitionsFile map[string]any
 
-// edit removes the objects of a section for which keep, which may change them, returns false.
-func (f definitionsFile) edit(section string, keep func(definition) bool) {
+// list returns the objects of a section.
+func (f definitionsFile) list(section string) []definition {
+	if list, ok := f[section].([]definition); ok {
+		return list
+	}
 	raw, _ := f[section].(json.RawMessage)
 	list := []definition{}
 	_ = json.Unmarshal(raw, &list) // a missing section is empty
-	f[section] = slices.DeleteFunc(list, func(d definition) bool { return !keep(d) })
+	return list
 }
 
-// importDefinitions copies RabbitMQ's definitions, without what Trivium does not support.
-func (m *migration) importDefinitions() error {
-	var sections map[string]json.RawMessage
-	if err := m.source.api.get("definitions", &sections); err != nil {
-		return fmt.Errorf("export the definitions of RabbitMQ: %w", err)
+// edit removes the objects of a section for which keep, which may change them, returns false.
+func (f definitionsFile) edit(section string, keep func(definition) bool) {
+	f[section] = slices.DeleteFunc(f.list(section), func(d definition) bool { return !keep(d) })
+}
+
+// identityKeys lists, by section, the fields that tell one object from another.
+var identityKeys = map[string][]string{
+	"users": {"name"}, "vhosts": {"name"}, "permissions": {"vhost", "user"}, "topic_permissions": {"vhost", "user", "exchange"},
+	"policies": {"vhost", "name"}, "parameters": {"vhost", "component", "name"}, "queues": {"vhost", "name"}, "exchanges": {"vhost", "name"},
+	"bindings": {"vhost", "source", "destination_type", "destination", "routing_key", "arguments"},
+}
+
+// identity describes an object of a section. It is the same for the exports of both brokers.
+func (d definition) identity(section string) string {
+	var parts []string
+	for _, key := range identityKeys[section] {
+		var value any
+		_ = json.Unmarshal(d[key], &value) // a missing field is nil
+		text, _ := json.Marshal(value)     // it sorts the keys of an object
+		if !slices.Contains([]string{"null", "{}", "[]"}, string(text)) {
+			parts = append(parts, key+"="+string(text))
+		}
 	}
+	return section + " " + strings.Join(parts, " ")
+}
+
+func exportDefinitions(c *client) (definitionsFile, error) {
+	var sections map[string]json.RawMessage
+	err := c.get("definitions", &sections)
 	file := definitionsFile{}
 	for name, raw := range sections {
 		file[name] = raw
 	}
+	return file, err
+}
+
+// importDefinitions copies RabbitMQ's definitions, and returns how many Trivium does not support.
+// Unless overwrite is set, it leaves the objects that Trivium has as they are, because the clients that
+// have switched may have changed them.
+func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
+	file, err := exportDefinitions(m.source.api)
+	if err != nil {
+		return 0, fmt.Errorf("export the definitions of RabbitMQ: %w", err)
+	}
+	if !overwrite {
+		if file, err = m.missing(file); err != nil {
+			return 0, err
+		}
+	}
 	if err := m.adapt(file); err != nil {
-		return err
+		return 0, err
+	}
+	if !overwrite && !m.listNew(file) {
+		return 0, nil
 	}
 	var report json.RawMessage
 	query := fmt.Sprintf("definitions?skip_unsupported=true&dry_run=%t", m.dryRun)
 	if err := m.c.doWithProgress(http.MethodPost, query, file, &report, newProgress("importing", objectCount)); err != nil {
-		return fmt.Errorf("import the definitions: %w", err)
+		return 0, fmt.Errorf("import the definitions: %w", err)
 	}
-	return m.a.printImportReport(report, m.dryRun, true)
+	if err := m.a.printImportReport(report, m.dryRun, true); err != nil {
+		return 0, err
+	}
+	var outcome struct{ Problems rawList }
+	err = json.Unmarshal(report, &outcome)
+	return len(outcome.Problems), err
+}
+
+// missing returns the objects of an export that Trivium lacks.
+func (m *migration) missing(file definitionsFile) (definitionsFile, error) {
+	own, err := exportDefinitions(m.c)
+	if err != nil {
+		return nil, fmt.Errorf("export the definitions of Trivium: %w", err)
+	}
+	result := definitionsFile{}
+	for section := range identityKeys {
+		known := map[string]bool{}
+		for _, d := range own.list(section) {
+			known[d.identity(section)] = true
+		}
+		result[section] = file[section]
+		result.edit(section, func(d definition) bool { return !known[d.identity(section)] })
+	}
+	return result, nil
+}
+
+// listNew prints the objects of a file, and reports whether it has any.
+func (m *migration) listNew(file definitionsFile) (found bool) {
+	for _, section := range slices.Sorted(maps.Keys(identityKeys)) {
+		for _, d := range file.list(section) {
+			found = true
+			m.printf("only at RabbitMQ: %s", d.identity(section))
+		}
+	}
+	return found
 }
 
 // adapt changes an export so that importing it starts nothing and does not lock out the user.
@@ -74,7 +154,7 @@ func (m *migration) adapt(file definitionsFile) error {
 			m.printf("user '%s' gets all permissions in tenant '%s'", m.c.user, name)
 			user, _ := json.Marshal(m.c.user)
 			all := json.RawMessage(`".*"`)
-			file["permissions"] = append(file["permissions"].([]definition), definition{"user": user, "vhost": d["name"], "configure": all, "write": all, "read": all})
+			file["permissions"] = append(file.list("permissions"), definition{"user": user, "vhost": d["name"], "configure": all, "write": all, "read": all})
 		}
 		return m.selects(d.text("name"))
 	})

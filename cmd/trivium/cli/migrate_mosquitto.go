@@ -53,14 +53,22 @@ func (a *app) migrateMosquittoCommand() *cobra.Command {
 	m.translator.Report = func(r mosquitto.Rule, problem string) {
 		m.report("%s:%d: %s: %s", m.aclFile, r.Line, r.Filter, problem)
 	}
-	cmd := a.verb("mosquitto", "Import the users of Mosquitto's password and ACL files", 0, 0, func(c *client, _ []string) error {
+	var compare, caFile string
+	cmd := a.verb("mosquitto", "Import the users of Mosquitto's password and ACL files, or compare the retained messages", 0, 0, func(c *client, _ []string) error {
 		m.c = c
 		m.tenant = cmp.Or(a.tenant, defaultTenant)
-		return m.run()
+		switch {
+		case compare == "":
+			return m.run()
+		case m.passwordFile != "" || m.aclFile != "":
+			return usage("--compare imports nothing, so it takes no files")
+		}
+		return m.compareRetained(compare, caFile)
 	})
 	cmd.Long = cmd.Short + `.
 Users keep their passwords and get no more access than the ACL file gives them. What cannot be imported is listed.
-Run the command again to resume, or to apply a changed ACL file.`
+Run the command again to resume, or to apply a changed ACL file.
+With --compare, it succeeds only if Trivium has all retained messages. The password may be in $` + envMosquittoPassword + "."
 	cmd.Example = "  trivium migrate mosquitto --password-file /etc/mosquitto/passwd --acl-file /etc/mosquitto/acl --dry-run"
 	f := cmd.Flags()
 	f.StringVar(&m.passwordFile, "password-file", "", "Mosquitto's password_file `file`")
@@ -70,6 +78,8 @@ Run the command again to resume, or to apply a changed ACL file.`
 	f.BoolVar(&m.translator.DotsAsLevels, "dots-as-levels", false, "import write access to topics with a dot, which also allows a slash in its place")
 	f.BoolVar(&m.replace, "replace", false, "replace existing users that have another password or other roles")
 	f.BoolVar(&m.dryRun, "dry-run", false, "list the problems and change nothing")
+	f.StringVar(&compare, "compare", "", "compare the retained messages with those of the Mosquitto at this mqtt://, mqtts:// or unix: `URL`")
+	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies Mosquitto")
 	return cmd
 }
 

@@ -46,6 +46,8 @@ func (q *sourceQueue) setting(name string) any {
 	return policy[name]
 }
 
+func (q *sourceQueue) isStream() bool { return q.Type == "stream" }
+
 // isSubscription reports whether a queue belongs to a session of RabbitMQ's MQTT plugin.
 func isSubscription(queue string) bool { return strings.HasPrefix(queue, "mqtt-subscription-") }
 
@@ -154,7 +156,15 @@ func (r *rabbitMQ) queues() (list []sourceQueue, err error) {
 
 // count returns the ready messages and the consumers of a queue. It asks over AMQP, because the
 // management API reports them seconds late.
-func (r *rabbitMQ) count(q *sourceQueue) (amqp091.Queue, error) {
+func (r *rabbitMQ) count(q *sourceQueue) (counts amqp091.Queue, found bool, err error) {
+	counts, err = r.declarePassive(q)
+	if failure, ok := errors.AsType[*amqp091.Error](err); ok && failure.Code == amqp091.NotFound {
+		return counts, false, nil
+	}
+	return counts, err == nil, err
+}
+
+func (r *rabbitMQ) declarePassive(q *sourceQueue) (amqp091.Queue, error) {
 	conn := r.conns[q.VHost]
 	if conn == nil || conn.IsClosed() {
 		config, err := clientTLS(r.caFile)

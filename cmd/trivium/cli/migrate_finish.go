@@ -1,0 +1,165 @@
+package cli
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+)
+
+// finishWait is how long --finish waits while nothing gets better. It covers the 5 s by which
+// RabbitMQ's management API is late.
+const finishWait = 10 * time.Second
+
+// runFinish pulls every queue and compares the brokers. It fails if anything is left behind.
+func (m *migration) runFinish() error {
+	last, err := m.drain()
+	if err != nil {
+		return err
+	}
+	// The clients may have declared objects meanwhile. What remains is what Trivium cannot import.
+	skipped, err := m.importDefinitions(false)
+	if err != nil {
+		return err
+	}
+	dead, err := m.deadLetters()
+	if err != nil {
+		return err
+	}
+	if len(last.pending) == 0 {
+		if err := m.retireShovels(last.streams); err != nil {
+			return err
+		}
+	}
+	left := append(last.pending, dead...)
+	if skipped > 0 {
+		left = append(left, fmt.Sprintf("%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them", skipped))
+	}
+	for _, line := range left {
+		m.printf("left behind: %s", line)
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved", len(left))
+	}
+	m.printf("The migration is complete. Trivium has all definitions and messages, and RabbitMQ can be stopped.")
+	return nil
+}
+
+// drain checks the queues until they are empty or nothing has got better for finishWait, and
+// returns the last check. A message in transit is in no count, so two checks must agree.
+func (m *migration) drain() (last survey, err error) {
+	least, improved := int64(math.MaxInt64), time.Now()
+	for settled := false; ; {
+		now, err := m.checkWithRetries()
+		if err != nil {
+			return last, err
+		}
+		empty, moving := len(now.pending) == 0, now.moved != last.moved
+		if empty && settled && !moving {
+			return now, nil
+		}
+		if now.starting || now.left < least || moving && now.left > switchLag {
+			least, improved = min(least, now.left), time.Now()
+		}
+		if time.Since(improved) > finishWait && (!empty || settled) {
+			if empty {
+				now.pending = []string{"clients still publish to RabbitMQ"}
+			}
+			return now, nil
+		}
+		last, settled = now, empty
+		if err := sleep(m.c.ctx, migrationInterval); err != nil {
+			return last, err
+		}
+	}
+}
+
+// compare returns the state of a queue for --finish, and starts its shovel. s is nil if it has none.
+func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error) {
+	if q.Exclusive { // only its owner may ask for its length
+		return unpulled("it is exclusive", q.Messages), nil
+	}
+	counts, found, err := m.source.count(q)
+	if err != nil || !found {
+		return queueState{text: "it is deleted or unavailable"}, err
+	}
+	ready, others := int64(counts.Messages), counts.Consumers
+	switch {
+	case isSubscription(q.Name):
+		return unpulled("it is an MQTT subscription, which its client must read; purge it to give them up", max(ready, q.Messages)), nil
+	case s == nil && (ready > 0 || q.isStream()):
+		return m.startPulling(q, ready)
+	case s == nil:
+	case s.State == "stopped" && !m.dryRun:
+		return queueState{text: "pulling", left: ready, starting: true}, m.c.post(shovelPath(s.VHost, s.Name)+"/start", nil)
+	case s.State == "blocked":
+		return queueState{text: "its shovel is blocked: " + s.Reason, left: ready}, nil
+	case s.State != "running" || s.Lag == nil:
+		return queueState{text: "pulling", left: ready, starting: s.State == "starting" || s.State == "down"}, nil
+	case q.isStream():
+		return queueState{text: "pulling", left: *s.Lag, done: *s.Lag == 0}, nil
+	case *s.Lag > 0 || ready > 0:
+		return queueState{text: "pulling", left: max(*s.Lag, ready)}, nil
+	default:
+		others--
+	}
+	switch {
+	case others > 0:
+		return queueState{text: "it still has consumers, which may hold messages", left: q.Messages}, nil
+	case q.Messages > 0: // the management API also counts what clients hold
+		return queueState{text: fmt.Sprintf("RabbitMQ reports %s", messageCount(q.Messages)), left: q.Messages}, nil
+	}
+	return queueState{text: "empty", done: true}, nil
+}
+
+// unpulled returns the state of a queue that no shovel can read.
+func unpulled(why string, messages int64) queueState {
+	if messages == 0 {
+		return queueState{text: "empty", done: true}
+	}
+	return queueState{text: fmt.Sprintf("it holds %s, and %s", messageCount(messages), why), left: messages}
+}
+
+// deadLetters describes the messages that the shovels of the migration have not been able to deliver.
+func (m *migration) deadLetters() (lines []string, err error) {
+	var queues []sourceQueue
+	if err := m.c.get("queues?columns=name,vhost,messages", &queues); err != nil {
+		return nil, err
+	}
+	for _, q := range queues {
+		if m.selects(q.VHost) && strings.HasPrefix(q.Name, shovel.DeadLetterPrefix+migrationPrefix) && q.Messages > 0 {
+			lines = append(lines, fmt.Sprintf("queue '%s' in tenant '%s' of Trivium holds %s that their queue has refused; move them or delete it",
+				q.Name, q.VHost, messageCount(q.Messages)))
+		}
+	}
+	return lines, nil
+}
+
+// retireShovels deletes the shovels of the migration. It only stops those of streams, whose positions
+// keep a later run from copying them again.
+func (m *migration) retireShovels(streams map[queueName]bool) error {
+	shovels, err := m.shovels()
+	if err != nil {
+		return err
+	}
+	stopped := 0
+	for name := range shovels {
+		at := shovelPath(name.vhost, name.name)
+		if streams[name] {
+			stopped++
+			err = m.c.post(at+"/stop", nil)
+		} else {
+			err = m.c.remove(at)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	m.printf("deleted %d shovels", len(shovels)-stopped)
+	if stopped > 0 {
+		m.printf("stopped the shovels of %d streams, which keep their positions for another run; delete them when RabbitMQ is gone", stopped)
+	}
+	return nil
+}

@@ -1,0 +1,191 @@
+package cli
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/eclipse/paho.golang/packets"
+	"github.com/eclipse/paho.golang/paho"
+)
+
+const (
+	// envMosquittoPassword holds the password for Mosquitto, if the URL has none.
+	envMosquittoPassword = "MOSQUITTO_PASSWORD"
+	// retainedIdle is how long Mosquitto must send no retained message to count as having sent all.
+	retainedIdle = time.Second
+	// maxListedTopics is how many differences a comparison names.
+	maxListedTopics = 20
+	// retainedPage and retainedBytes are the most that the HTTP API returns of a page and of a payload.
+	retainedPage  = 500
+	retainedBytes = 8 << 20
+)
+
+// payloadDigest identifies a payload by its size and its first retainedBytes.
+type payloadDigest struct {
+	size int
+	sum  [sha256.Size]byte
+}
+
+func digestOf(payload []byte, size int) payloadDigest {
+	return payloadDigest{size, sha256.Sum256(payload[:min(len(payload), retainedBytes)])}
+}
+
+// compareRetained fails unless Trivium has every retained message of the Mosquitto at uri.
+func (m *mosquittoImport) compareRetained(uri, caFile string) error {
+	theirs, err := readRetained(m.c.ctx, uri, caFile)
+	if err != nil {
+		return err
+	}
+	total, differing := len(theirs), map[string]bool{}
+	err = m.eachRetained(func(topic string, ours payloadDigest) {
+		if digest, ok := theirs[topic]; ok && digest == ours {
+			delete(theirs, topic)
+		} else if ok {
+			differing[topic] = true
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, topic := range slices.Sorted(maps.Keys(theirs))[:min(len(theirs), maxListedTopics)] {
+		if differing[topic] {
+			m.report("%s: Trivium has another payload", topic)
+		} else {
+			m.report("%s: missing in Trivium", topic)
+		}
+	}
+	if len(theirs) > 0 {
+		return fmt.Errorf("%d of Mosquitto's %d retained messages are left behind; the bridge needs max_queued_messages 0, and may still be copying", len(theirs), total)
+	}
+	fmt.Fprintf(m.a.out, "Trivium has all of Mosquitto's retained messages: %d\n", total)
+	return nil
+}
+
+// eachRetained calls fn with the retained messages of the tenant.
+func (m *mosquittoImport) eachRetained(fn func(topic string, payload payloadDigest)) error {
+	for after, more := "", true; more; {
+		var page struct {
+			More     bool
+			Messages []struct {
+				Topic, Payload string
+				Encoding       string `json:"payload_encoding"`
+				Bytes          int    `json:"payload_bytes"`
+			}
+		}
+		query := fmt.Sprintf("?count=%d&truncate=%d&after=%s", retainedPage, retainedBytes, url.QueryEscape(after))
+		err := m.c.get(path("mqtt", "retained", m.tenant)+query, &page)
+		if err != nil {
+			return err
+		}
+		for _, r := range page.Messages {
+			payload := []byte(r.Payload)
+			if r.Encoding == "base64" {
+				if payload, err = base64.StdEncoding.DecodeString(r.Payload); err != nil {
+					return fmt.Errorf("unexpected response from the node: %w", err)
+				}
+			}
+			fn(r.Topic, digestOf(payload, r.Bytes))
+			after = r.Topic
+		}
+		more = page.More
+	}
+	return nil
+}
+
+// readRetained returns the retained messages that a subscription to # receives, by topic.
+func readRetained(ctx context.Context, uri, caFile string) (map[string]payloadDigest, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	socket, connect, err := dialMosquitto(ctx, uri, caFile)
+	if err != nil {
+		return nil, err
+	}
+	defer socket.Close()
+	received := make(chan *paho.Publish)
+	c := paho.NewClient(paho.ClientConfig{
+		Conn: packets.NewThreadSafeConn(socket), PacketTimeout: retryLimit, OnClientError: cancel,
+		OnServerDisconnect: func(d *paho.Disconnect) { cancel(errors.New(d.Packet().Reason())) },
+		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
+			if p.Packet.Retain {
+				select {
+				case received <- p.Packet:
+				case <-ctx.Done():
+				}
+			}
+			return true, nil
+		}},
+	})
+	if _, err := c.Connect(ctx, connect); err != nil {
+		return nil, fmt.Errorf("log in to Mosquitto: %w", err)
+	}
+	// Mosquitto answers the UNSUBSCRIBE once it has queued all retained messages.
+	queued := make(chan struct{})
+	go func() {
+		_, err := c.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "#"}}})
+		if err == nil {
+			_, err = c.Unsubscribe(ctx, &paho.Unsubscribe{Topics: []string{"#"}})
+		}
+		if err != nil {
+			cancel(err)
+			return
+		}
+		close(queued)
+	}()
+	messages := map[string]payloadDigest{}
+	var idle <-chan time.Time
+	for waiting := queued; ; {
+		select {
+		case p := <-received:
+			messages[p.Topic] = digestOf(p.Payload, len(p.Payload))
+		case <-waiting:
+			waiting = nil
+		case <-idle:
+			return messages, nil
+		case <-ctx.Done():
+			return nil, fmt.Errorf("read the retained messages of Mosquitto: %w", context.Cause(ctx))
+		}
+		if waiting == nil {
+			idle = time.After(retainedIdle)
+		}
+	}
+}
+
+// dialMosquitto connects to an mqtt://, mqtts:// or unix: URL, and returns the CONNECT for its user.
+func dialMosquitto(ctx context.Context, uri, caFile string) (socket net.Conn, connect *paho.Connect, err error) {
+	u, err := url.Parse(uri)
+	if err != nil || !slices.Contains([]string{"mqtt", "mqtts", "unix"}, u.Scheme) || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+		return nil, nil, usage("--compare needs a URL such as mqtt://admin@mosquitto:1883, with special characters percent-encoded")
+	}
+	password, _ := u.User.Password()
+	password = firstOf(password, os.Getenv(envMosquittoPassword))
+	connect = &paho.Connect{
+		CleanStart: true, KeepAlive: 60, Username: u.User.Username(), UsernameFlag: u.User != nil, Password: []byte(password), PasswordFlag: u.User != nil && password != "",
+	}
+	dialer := &net.Dialer{Timeout: requestTimeout}
+	switch u.Scheme {
+	case "unix":
+		socket, err = dialer.DialContext(ctx, "unix", u.Opaque+u.Path)
+	case "mqtt":
+		socket, err = dialer.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), firstOf(u.Port(), "1883")))
+	default:
+		secure := &tls.Dialer{NetDialer: dialer}
+		if secure.Config, err = clientTLS(caFile); err == nil {
+			socket, err = secure.DialContext(ctx, "tcp", net.JoinHostPort(u.Hostname(), firstOf(u.Port(), "8883")))
+		}
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("connect to Mosquitto: %w", err)
+	}
+	return socket, connect, nil
+}
