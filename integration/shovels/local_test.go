@@ -17,15 +17,15 @@ func TestShovelStopsAndStartsWithoutCountingDeliveries(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	from, to := c.queue(amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1}), c.queue(nil)
 	name := harness.Name("shovel")
-	trivium(t, shared, 0, "", "shovel", "set", name, "src-queue="+from, "dest-exchange=amq.direct", "dest-exchange-key="+to, "dest-add-forward-headers=true")
+	trivium(t, shared, 0, "", "shovel", "set", name, "src-queue="+from, "dest-uri="+amqpURI(shared), "dest-exchange="+to, "dest-add-forward-headers=true")
 	c.publish("", from, "1", "2")
 	for range 3 {
-		a.await(name, "unroutable", func(s status) bool { return strings.Contains(s.Reason, "no queue matches") && *s.Lag == 2 })
+		a.await(name, "no exchange", func(s status) bool { return strings.Contains(s.Reason, "no exchange") && *s.Lag == 2 })
 		trivium(t, shared, 0, "", "shovel", "stop", name)
 		harness.Wait(t, harness.Timeout, "the messages return", func() bool { return c.length(from) == 2 })
 		trivium(t, shared, 0, "", "shovel", "start", name)
 	}
-	harness.Must(t, c.QueueBind(to, to, "amq.direct", false, nil))
+	harness.Must(t, c.ExchangeDeclare(to, "direct", true, false, false, false, amqp.Table{"alternate-exchange": c.fanout(to)}))
 	if d := c.expect(to, "1", "2")[0]; d.Headers["x-shovelled"] == nil {
 		t.Errorf("headers: got %v, want x-shovelled", d.Headers)
 	}
@@ -92,7 +92,7 @@ func TestShovelIsDeletedAfterItsMessages(t *testing.T) {
 	}
 }
 
-func TestSecretsAreNeitherListedNorLogged(t *testing.T) {
+func TestSecretsAreOnlyReadBackByAdministrators(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	a, c := guest(t, b.Addresses), dial(t, b.Addresses)
@@ -113,8 +113,15 @@ func TestSecretsAreNeitherListedNorLogged(t *testing.T) {
 			t.Errorf("URI %s: got status %d, want 400", uri, code)
 		}
 	}
-	for _, path := range []string{"shovels", "parameters", "parameters/shovel/%2F/" + name, "definitions"} {
+	for _, path := range []string{"shovels", statusPath(name), "definitions"} {
 		shown = append(shown, a.Must(t, "GET", path, nil)...)
+	}
+	policymaker := a.addUser("policymaker", ".*")
+	for _, path := range []string{"parameters", "parameters/shovel/%2F/" + name} {
+		shown = append(shown, policymaker.Must(t, "GET", path, nil)...)
+		if got := a.Must(t, "GET", path, nil); !strings.Contains(got, `"src-uri":"`+value["src-uri"].(string)+`"`) {
+			t.Errorf("%s for an administrator: got %s, want the URI as it was written", path, got)
+		}
 	}
 	if all := string(shown) + b.Output(); strings.Contains(all, secret) {
 		t.Errorf("got the password in a response or the log: %s", all)

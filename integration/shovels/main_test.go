@@ -62,6 +62,9 @@ type status struct {
 	State, Reason              string
 	LastError                  string `json:"last_error"`
 	Forwarded, Refused, Looped int
+	Unroutable                 int
+	DeadLettered               int    `json:"dead_lettered"`
+	DeadLetterQueue            string `json:"dead_letter_queue"`
 	Lag                        *int
 }
 
@@ -130,6 +133,26 @@ func (c client) queue(arguments amqp.Table) string {
 	q, err := c.QueueDeclare(harness.Name("queue"), true, false, false, false, arguments)
 	harness.Must(c.t, err)
 	return q.Name
+}
+
+// fanout declares an exchange that is bound to some queues, and returns its name.
+func (c client) fanout(queues ...string) string {
+	c.t.Helper()
+	name := harness.Name("exchange")
+	harness.Must(c.t, c.ExchangeDeclare(name, "fanout", true, false, false, false, nil))
+	for _, queue := range queues {
+		harness.Must(c.t, c.QueueBind(queue, "", name, false, nil))
+	}
+	return name
+}
+
+func (c client) awaitNoConsumers(queue string) {
+	c.t.Helper()
+	harness.Wait(c.t, harness.Timeout, "no consumers of "+queue, func() bool {
+		q, err := c.QueueDeclarePassive(queue, true, false, false, false, nil)
+		harness.Must(c.t, err)
+		return q.Consumers == 0
+	})
 }
 
 // publish publishes persistent messages and waits for their confirms.

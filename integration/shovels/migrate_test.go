@@ -3,6 +3,7 @@ package shovels
 import (
 	"flag"
 	"net/http"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -17,18 +18,20 @@ import (
 
 var rabbitMQPrefix = flag.String("rabbitmq", "", "conda environment with RabbitMQ; see `make test-migration`")
 
-// TestMigrationAcrossAKill migrates a real RabbitMQ if one is given. Otherwise a second node, which
-// has the same management API, stands in for it.
+// startSource starts a real RabbitMQ if one is given. Otherwise a second node, which has the same
+// management API, stands in for it.
+func startSource(t *testing.T) harness.Addresses {
+	if *rabbitMQPrefix != "" {
+		return harness.StartRabbitMQ(t, *rabbitMQPrefix)
+	}
+	return harness.Start(t).Addresses
+}
+
 func TestMigrationAcrossAKill(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const backlog = 10000
-	var source harness.Addresses
-	if *rabbitMQPrefix != "" {
-		source = harness.StartRabbitMQ(t, *rabbitMQPrefix)
-	} else {
-		source = harness.Start(t).Addresses
-	}
+	source := startSource(t)
 	node := harness.Start(t)
 	a, old := guest(t, node.Addresses), dial(t, source)
 	declare := func(name string, arguments amqp.Table) {
@@ -67,7 +70,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import", "'classic' in vhost '/': would pull 10000 messages",
-		"'busy' in vhost '/': left to its consumers", "'retry' in vhost '/': left to drain", "skipped: it is an MQTT subscription")
+		"'busy' in vhost '/': left to its consumers", "'retry' in vhost '/': left for --finish", "skipped: it is an MQTT subscription")
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/classic", nil)
 
 	stop, published := make(chan struct{}), make(chan int, 1)
@@ -143,7 +146,108 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		}
 	}
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/mqtt-subscription-xqos1", nil)
-	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Contains(shovels, "migrate.") || *rabbitMQPrefix == "" && !strings.Contains(shovels, "stopped") {
-		t.Errorf("shovels: got %s, want only stopped ones from the definitions", shovels)
+	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Count(shovels, "migrate.") != 1 || strings.Count(shovels, `"stopped"`) != strings.Count(shovels, `"name"`) {
+		t.Errorf("shovels: got %s, want only stopped ones: that of the stream, and those from the definitions", shovels)
 	}
+}
+
+func TestMigrationLeavesNothingBehind(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	source, node := startSource(t), harness.Start(t)
+	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
+	declare := func(name string, autoDelete bool, arguments amqp.Table, bodies ...string) {
+		_, err := old.QueueDeclare(name, true, autoDelete, false, false, arguments)
+		harness.Must(t, err)
+		old.publish("", name, bodies...)
+	}
+	withTTL := deadLetterTo("dead")
+	withTTL["x-message-ttl"] = 3600000
+	declare("dead", false, nil)
+	declare("work", false, withTTL, five...)
+	declare("retry", false, withTTL, "later")
+	declare("auto", true, nil, five...)
+	declare("stream", false, amqp.Table{"x-queue-type": "stream"}, five...)
+	declare("mqtt-subscription-xqos1", false, nil, "unread")
+	declare("limited", false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0}, five...)
+	declare("expiring", false, nil, five...)
+	worker := dial(t, source)
+	harness.Must(t, worker.Qos(1, 0, false))
+	deliveries, err := worker.Consume("work", "", false, false, false, false, nil)
+	harness.Must(t, err)
+	harness.Receive(t, deliveries)
+	a.Must(t, "PUT", "policies/%2F/limited", object{"pattern": "^limited$", "definition": object{"max-length": 2}})
+	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
+	run := func(code int, flags []string, want ...string) {
+		t.Helper()
+		out, got := harness.Command(t, 5*time.Minute, append(migrate, flags...)...)
+		for _, text := range want {
+			if got != code || !strings.Contains(out, text) || code != 0 && strings.Contains(out, "can be stopped") {
+				t.Fatalf("migrate %v: got exit code %d and\n%s\nwant %d and %q", flags, got, out, code, text)
+			}
+		}
+	}
+	finish := []string{"--finish"}
+
+	run(0, nil, "Clients can switch", "'work' in vhost '/': left for --finish: it has a message TTL", "'retry' in vhost '/': left for --finish")
+	_, err = c.QueueDeclare("witness", true, false, false, false, nil)
+	harness.Must(t, err)
+	a.Must(t, "PUT", "policies/%2F/expires", object{"pattern": "^(expiring|witness)$", "definition": object{"expires": 100}})
+	harness.Wait(t, harness.Timeout, "an unused queue to expire", func() bool { return a.Status(t, "GET", "queues/%2F/witness") == http.StatusNotFound })
+	a.Must(t, "DELETE", "policies/%2F/expires", nil)
+	for range 3 {
+		a.awaitState("migrate.limited", "blocked")
+		a.Must(t, "DELETE", statusPath("migrate.limited")+"/restart", nil)
+	}
+	declare("late", false, nil, five...)
+	exchange := old.fanout("late")
+
+	run(1, finish, "left behind: queue 'mqtt-subscription-xqos1' in vhost '/': it holds 1 message", "left behind: queue 'work' in vhost '/': it still has consumers",
+		"left behind: queue 'limited' in vhost '/': its shovel is blocked")
+	c.expectSequence("limited", len(five), nil)
+	harness.Must(t, worker.Close())
+	old.expect("mqtt-subscription-xqos1", "unread")
+	run(0, finish, "RabbitMQ can be stopped")
+	old.publish("", "stream", "5")
+	run(0, finish, "RabbitMQ can be stopped")
+
+	c.publish(exchange, "", "5")
+	c.expect("late", numbers(0, 6)...)
+	c.expect("work", "1", "2", "3", "4", "0")
+	c.expect("retry", "later")
+	c.expect("auto", five...)
+	old.expect("auto")
+	c.expect("expiring", five...)
+	if n := c.length("stream"); n != 6 {
+		t.Errorf("messages in the stream after three runs with --finish: got %d, want 6", n)
+	}
+}
+
+// The settings of the bridge are those of the guide.
+func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
+	slow.Skip(t)
+	harness.NeedProgram(t, "mosquitto")
+	t.Parallel()
+	const count = 3000
+	guide, err := os.ReadFile("../../docs/guides/migrate-from-mosquitto.md")
+	harness.Must(t, err)
+	_, bridge, _ := strings.Cut(string(guide), "cat >> mosquitto.conf <<'END'\n")
+	bridge, _, _ = strings.Cut(bridge, "END")
+	node := harness.Start(t)
+	// The bridge connects when the node is back, and then finds the messages retained.
+	node.Stop()
+	peer := harness.StartMosquitto(t, strings.Replace(bridge, "127.0.0.1:1883", node.MQTT, 1)+"restart_timeout 1")
+	publisher := peer.DialMQTT(t, "publisher")
+	for _, n := range numbers(0, count) {
+		harness.WaitToken(t, publisher.Publish("config/"+n, 1, true, n))
+	}
+	compare := func(at harness.Addresses) []string {
+		return []string{"migrate", "mosquitto", "--compare", "mqtt://" + peer.MQTT, "--url", "http://" + at.HTTP}
+	}
+	harness.ExpectOutput(t, 1, compare(shared), "config/0: missing in Trivium", "3000 of Mosquitto's 3000 retained messages are left behind")
+	node.Run()
+	harness.Wait(t, 2*time.Minute, "all retained messages", func() bool {
+		out, code := harness.Command(t, harness.Timeout, compare(node.Addresses)...)
+		return code == 0 && strings.Contains(out, "retained messages: 3000")
+	})
 }

@@ -223,3 +223,58 @@ func TestInvalidMovesAreRefused(t *testing.T) {
 	a.Expect(t, http.StatusNotFound, "POST", "queues/%2F/"+queue+"/move", object{"queue": "missing"})
 	a.Expect(t, http.StatusNotFound, "POST", "queues/%2F/missing/move", object{"queue": queue})
 }
+
+func TestRedriveDoesNotRepeatAMessageForASecondShareGroup(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	dead := c.queue(nil)
+	queue := c.queue(deadLetterTo(dead))
+	audit, err := c.QueueDeclare("$share/audit/"+queue, true, false, false, false, nil)
+	harness.Must(t, err)
+	c.publish("", queue, "a")
+	c.reject(queue, dead)
+	if s := a.run(dead, "redrive", object{}, 0, 1); !strings.Contains(s.LastError, "other share groups") {
+		t.Errorf("last error: got %q, want it to name the other share groups", s.LastError)
+	}
+	c.expect(audit.Name, "a")
+	c.expect(dead, "a")
+}
+
+func TestRedriveTakesNoAddressFromAClient(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	before, dead, queue := c.queue(nil), c.queue(nil), c.queue(nil)
+	a.shovel(object{"src-queue": before, "dest-queue": dead, "dest-add-forward-headers": true}) // it encodes the headers again
+	death := amqp.Table{"queue": queue, "reason": "rejected", "count": int64(1), "exchange": "amq.topic", "routing-keys": []any{"secret"}}
+	for _, first := range []string{dead, before} {
+		harness.PublishConfirmed(t, c.Channel, "", first, amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-death": []any{death}}})
+	}
+	harness.Wait(t, harness.Timeout, "both messages", func() bool { return c.length(dead) == 2 })
+	a.run(dead, "redrive", object{}, 2, 0)
+	for _, d := range c.expect(queue, "a", "a") {
+		if d.Exchange != "" || d.RoutingKey != queue {
+			t.Errorf("address: got %q and %q, want the default exchange and %s", d.Exchange, d.RoutingKey, queue)
+		}
+	}
+}
+
+func TestMoveDoesNotReviveAnExpiredMessage(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	from, to := c.queue(nil), c.queue(nil)
+	c.publish("", from, "head")
+	harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte("expired"), Expiration: "0"})
+	a.run(from, "move", object{"queue": to}, 1, 0)
+	c.expect(to, "head")
+}
+
+func TestRewindTakesANumber(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	queue := c.queue(nil)
+	c.publish("", queue, "0", "1")
+	c.expect(queue, "0", "1")
+	a.Expect(t, http.StatusBadRequest, "POST", "groups/%2F/"+queue+"/rewind", object{"to": 0.5})
+	a.Expect(t, http.StatusNoContent, "POST", "groups/%2F/"+queue+"/rewind", object{"to": 1})
+	c.expect(queue, "1")
+}

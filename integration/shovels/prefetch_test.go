@@ -55,7 +55,7 @@ func TestRemoteQueueWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 	from, bodies := c.queue(nil), largeBodies()
 	to, open := a.fullQueue(c)
 	c.publish("", from, bodies...)
-	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "src-delete-after": "queue-length", "dest-queue": to})
+	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "src-delete-after": "queue-length", "dest-uri": amqpURI(shared), "dest-queue": to})
 	a.await(name, "blocked with all messages as its lag", func(s status) bool {
 		return s.State == "blocked" && s.Lag != nil && *s.Lag > len(bodies)/2
 	})
@@ -78,6 +78,21 @@ func TestRemoteMQTTWithLargeMessagesIsMovedAfterAPause(t *testing.T) {
 		harness.WaitToken(t, publisher.Publish("large", 1, false, body))
 	}
 	open()
+	c.expectBodies(to, bodies)
+	a.Must(t, "DELETE", statusPath(name), nil)
+}
+
+// The broker answers the cancel only behind the messages that the source has stopped reading.
+func TestTargetFillsWhileARemoteSourceIsPaused(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	from, to, bodies := c.queue(nil), c.queue(amqp.Table{"x-max-length": 100, "x-overflow": "reject-publish"}), largeBodies()[:45]
+	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-queue": to})
+	a.await(name, "no lag", status.idle)
+	c.publish("", to, numbers(0, 100)...)
+	c.publish("", from, bodies...)
+	a.awaitState(name, "blocked")
 	c.expectBodies(to, bodies)
 	a.Must(t, "DELETE", statusPath(name), nil)
 }

@@ -64,24 +64,6 @@ func TestRemoteAMQPOverTLSKeepsProperties(t *testing.T) {
 	there.expect(middle)
 }
 
-func TestRemoteTargetsRefusalLeavesTheMessage(t *testing.T) {
-	t.Parallel()
-	a, c := guest(t, shared), dial(t, shared)
-	from, to := c.queue(nil), c.queue(nil)
-	harness.Must(t, c.QueueBind(from, from+".*", "amq.topic", false, nil))
-	harness.Must(t, c.QueueBind(to, from+".good", "amq.direct", false, nil))
-	name := a.shovel(object{"src-queue": from, "dest-uri": amqpURI(shared), "dest-exchange": "amq.direct"})
-	c.publish("amq.topic", from+".good", "1")
-	c.expect(to, "1")
-	c.publish("amq.topic", from+".bad", "2")
-	a.await(name, "unroutable", func(s status) bool { return strings.Contains(s.Reason, "no queue matches") })
-	c.publish("amq.topic", from+".good", "3")
-	a.await(name, "lag", func(s status) bool { return *s.Lag == 2 && s.Forwarded == 1 })
-	c.expect(to)
-	harness.Must(t, c.QueueBind(to, from+".bad", "amq.direct", false, nil))
-	c.expect(to, "2", "3")
-}
-
 // relayed is a connection that a relay has accepted, and its counterpart.
 type relayed struct {
 	client, server net.Conn
@@ -128,7 +110,7 @@ func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 	c.publish("", to, "0")
 	c.publish("", from, numbers(1, 5)...)
 	relay, accepted := startRelay(t, shared.AMQP)
-	name := a.shovel(object{"src-uri": "amqp://guest:guest@" + relay, "src-queue": from, "src-prefetch-count": 2, "dest-queue": to})
+	name := a.shovel(object{"src-uri": "amqp://guest:guest@" + relay, "src-queue": from, "src-prefetch-count": 2, "dest-uri": amqpURI(shared), "dest-queue": to})
 	a.awaitState(name, "blocked")
 	lost := harness.Receive(t, accepted)
 	harness.Must(t, lost.client.Close())

@@ -32,6 +32,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/topicroute"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
@@ -61,6 +62,7 @@ type Broker struct {
 	Publish        *publish.Service
 	DeadLetters    *deadletter.Service
 	Shovels        *shovel.Service
+	Routes         *topicroute.Service
 	Retained       *retained.Service
 	Inboxes        *inbox.Service
 	Sessions       *session.Service
@@ -199,6 +201,7 @@ func (b *Broker) startServices() {
 		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
 		Quotas: b.Quotas, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
 	})
+	b.Routes = topicroute.New(topicroute.Config{View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Logger: b.log})
 	b.Inboxes = inbox.New(inbox.Config{
 		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 		BacklogBytes: cfg.Limits.Sessions.BacklogBytes, BacklogAge: cfg.Limits.Sessions.BacklogAge, QueueQoS0: cfg.Limits.Sessions.QueueQoS0,
@@ -209,7 +212,7 @@ func (b *Broker) startServices() {
 	})
 	b.Status = status.New(status.Config{
 		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
-		Sessions: b.Sessions, Shovels: b.Shovels, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
+		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
 	})
 	b.Backups = backup.NewService(backup.Config{
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
@@ -497,6 +500,7 @@ func (b *Broker) close(ctx context.Context) error {
 		b.closeClients()
 	}
 	b.Shovels.Close() // while their last rounds can still commit
+	b.Routes.Close()
 	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	if b.Controller.Available() {

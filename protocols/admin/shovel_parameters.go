@@ -16,10 +16,20 @@ func (s *Server) definedShovels(vhosts ...string) (list []*shovel.Spec) {
 	return slices.DeleteFunc(list, func(spec *shovel.Spec) bool { return spec.Parameters == nil })
 }
 
+// readBack returns a shovel for the parameters API. As in RabbitMQ, an administrator gets it with its
+// passwords, so that a tool can compare it with what it has written.
+func (c *call) readBack(spec *shovel.Spec) any {
+	p := definitions.DescribeShovel(spec, spec.Tenant)
+	if c.hasRole(roleAdministrator) {
+		p.Value = definitions.ShovelWithSecrets(spec)
+	}
+	return p
+}
+
 // listParameters is GET /api/parameters[/shovel[/{vhost}]].
 func listParameters(c *call) error {
 	return list(c, c.s.definedShovels(c.selectedVHosts()...), func(spec **shovel.Spec) string { return (*spec).Name },
-		func(spec **shovel.Spec) any { return definitions.DescribeShovel(*spec, (*spec).Tenant) })
+		func(spec **shovel.Spec) any { return c.readBack(*spec) })
 }
 
 // getShovelParameter is GET /api/parameters/shovel/{vhost}/{name}.
@@ -28,7 +38,7 @@ func getShovelParameter(c *call) error {
 	if !ok || spec.Parameters == nil {
 		return errNotFound
 	}
-	return writeObject(c, definitions.DescribeShovel(spec, spec.Tenant))
+	return writeObject(c, c.readBack(spec))
 }
 
 // putShovelParameter is PUT /api/parameters/shovel/{vhost}/{name}. The shovel gets the permissions

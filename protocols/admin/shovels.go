@@ -61,6 +61,11 @@ type shovelInfo struct {
 	Looped    uint64       `json:"looped"`
 	Lag       *int64       `json:"lag"` // nil if it is unknown
 	Created   string       `json:"timestamp"`
+
+	Unroutable      uint64 `json:"unroutable"`
+	DeadLettered    uint64 `json:"dead_lettered"`
+	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // it exists once it has had a message
+	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`
 }
 
 // endpointURI returns the first URI of an endpoint without its password.
@@ -85,7 +90,10 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 			SourceProtocol: from.Protocol, SourceURI: endpointURI(from), SourceQueue: from.Queue, SourceExchange: from.Exchange, SourceKey: from.Key, SourceTopic: from.Topic,
 			TargetProtocol: to.Protocol, TargetURI: endpointURI(to), TargetQueue: to.Queue, TargetExchange: to.Exchange, TargetKey: to.Key, TargetTopic: to.Topic,
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
-			Created: spec.Created.UTC().Format(time.DateTime),
+			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered,
+		}
+		if vhost, queue := spec.DeadLetters(); queue != "" {
+			info.DeadLetterVHost, info.DeadLetterQueue = vhost, queue
 		}
 		if spec.Redrive {
 			info.Type = "redrive"
@@ -235,9 +243,11 @@ func startMove(redrive bool) handler {
 }
 
 var (
-	metricShovelMoved   = total("trivium_shovel_forwarded_total", "Messages that the shovel's target has confirmed.")
-	metricShovelLag     = gauge("trivium_shovel_lag", "Messages that wait at the shovel's source.")
-	metricShovelBlocked = gauge("trivium_shovel_blocked", "1 if the shovel repeats an attempt that fails.")
+	metricShovelMoved        = total("trivium_shovel_forwarded_total", "Messages that the shovel's target has confirmed.")
+	metricShovelUnroutable   = total("trivium_shovel_unroutable_total", "Copies that the shovel's target exchange did not route.")
+	metricShovelDeadLettered = total("trivium_shovel_dead_lettered_total", "Messages that went to the shovel's dead-letter queue.")
+	metricShovelLag          = gauge("trivium_shovel_lag", "Messages that wait at the shovel's source.")
+	metricShovelBlocked      = gauge("trivium_shovel_blocked", "1 if the shovel repeats an attempt that fails.")
 )
 
 // addShovels adds the shovels that are placed at this node.
@@ -251,6 +261,8 @@ func (p *metricsPage) addShovels(c *call, vhosts []string) {
 			blocked = 1
 		}
 		p.add(metricShovelMoved, float64(info.Moved), labels)
+		p.add(metricShovelUnroutable, float64(info.Unroutable), labels)
+		p.add(metricShovelDeadLettered, float64(info.DeadLettered), labels)
 		p.add(metricShovelBlocked, blocked, labels)
 		if info.Lag != nil {
 			p.add(metricShovelLag, float64(*info.Lag), labels)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,16 +24,36 @@ const (
 	consumerInterval = 250 * time.Millisecond
 )
 
-// amqpSource consumes from a queue of another broker. It implements shovel.Queue.
+// rebindInterval is how often an idle source of an exchange restores its binding, which is lost with
+// the exchange.
+const rebindInterval = 2 * time.Second
+
+// rebindTimeout limits the wait for the answer.
+const rebindTimeout = 10 * time.Second
+
+// amqpSource consumes from a queue of another broker. It implements shovel.Queue and shovel.Limited.
 type amqpSource struct {
-	conn    *amqpConn
-	channel *amqp091.Channel
-	queue   string
-	stream  bool
-	alone   bool
+	conn      *amqpConn
+	channel   *amqp091.Channel
+	closed    <-chan *amqp091.Error
+	name      string // see clientName
+	queue     string
+	arguments amqp091.Table
+	prefetch  int
+	stream    bool
+	polls     bool
+	alone     bool
+	bind      func() error // nil unless the source is an exchange
+	bound     time.Time
+
+	current       *subscription // nil while the source takes no messages
+	subscriptions int
+	lifetime      lifetime
+	lastTag       uint64 // of the latest delivery
 
 	buffer *prefetch
-	lost   chan struct{} // closed when the deliveries have ended
+	lose   sync.Once
+	lost   chan struct{} // closed when the source has failed
 	reason error         // set before lost is closed
 	asking chan struct{} // holds a value while the queue's length is requested
 
@@ -53,15 +74,19 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 		arguments[headerStreamOffset] = next
 	}
 	s := &amqpSource{
+		name: clientName(spec, ""), arguments: arguments, prefetch: spec.PrefetchCount(),
 		queue: e.Queue, stream: e.Stream, buffer: newPrefetch(spec.PrefetchCount()),
 		lost: make(chan struct{}), asking: make(chan struct{}, 1),
+	}
+	if e.Poll && spec.Consumes() {
+		s.polls, s.lifetime = true, lasting // no consumer keeps the queue
 	}
 	err = dialAMQP(ctx, spec, u, s.buffer, func(c *amqpConn) (err error) {
 		s.conn = c
 		if s.channel, err = c.Channel(); err != nil {
 			return err
 		}
-		closed := s.channel.NotifyClose(make(chan *amqp091.Error, 1))
+		s.closed = s.channel.NotifyClose(make(chan *amqp091.Error, 1))
 		if err := s.declare(spec); err != nil {
 			return err
 		}
@@ -70,15 +95,10 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 				return err
 			}
 		}
-		if err := s.channel.Qos(spec.PrefetchCount(), 0, false); err != nil {
-			return err
+		if spec.Paced() {
+			return nil
 		}
-		deliveries, err := s.channel.Consume(s.queue, clientName(spec, ""), false, false, false, false, arguments)
-		if err == nil {
-			s.lastSeen.Store(time.Now().UnixNano())
-			go s.convert(deliveries, closed)
-		}
-		return err
+		return s.subscribe(s.prefetch)
 	})
 	if err != nil {
 		return nil, err
@@ -98,11 +118,28 @@ func (s *amqpSource) declare(spec *shovel.Spec) error {
 	if e.Exchange == nil {
 		return s.conn.ensureQueue(e)
 	}
-	s.queue = clientName(spec, "")
+	s.queue = s.name
 	if _, err := s.channel.QueueDeclare(s.queue, true, false, false, false, amqp091.Table{"x-expires": subscriptionExpiry.Milliseconds()}); err != nil {
 		return err
 	}
-	return s.channel.QueueBind(s.queue, *cmp.Or(e.Key, new("")), *e.Exchange, false, nil)
+	s.bind = func() error {
+		s.bound = time.Now()
+		return s.channel.QueueBind(s.queue, *cmp.Or(e.Key, new("")), *e.Exchange, false, nil)
+	}
+	if err := s.bind(); err != nil {
+		return err
+	}
+	for _, old := range spec.Cancelled {
+		if old.Exchange == "" {
+			continue
+		}
+		err := s.conn.withChannel(func(ch *amqp091.Channel) error { return ch.QueueUnbind(s.queue, old.Key, old.Exchange, nil) })
+		// The binding may have been at another broker, where the user had other permissions.
+		if refusal, ok := errors.AsType[*amqp091.Error](err); err != nil && (!ok || !refusal.Recover) {
+			return err
+		}
+	}
+	return nil
 }
 
 // awaitNoConsumers reports whether the queue has no consumers. With wait, it gives the broker time
@@ -130,18 +167,12 @@ func (s *amqpSource) awaitNoConsumers(ctx context.Context, wait bool) (bool, err
 // Alone implements shovel.Queue.
 func (s *amqpSource) Alone() bool { return s.alone }
 
-// convert fills the buffer until the deliveries end.
-func (s *amqpSource) convert(deliveries <-chan amqp091.Delivery, closed <-chan *amqp091.Error) {
-	for d := range deliveries {
-		s.unsettled.Add(1)
-		s.lastSeen.Store(time.Now().UnixNano())
-		if !s.stream {
-			s.ready.Add(-1)
-		}
-		s.buffer.add(s.message(&d), 0)
-	}
-	s.reason = cmp.Or(closeReason(closed), errors.New("the broker has cancelled the consumer"))
-	close(s.lost)
+// fail ends the source. The first reason counts.
+func (s *amqpSource) fail(reason error) {
+	s.lose.Do(func() {
+		s.reason = reason
+		close(s.lost)
+	})
 }
 
 func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
@@ -161,13 +192,44 @@ func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
 		CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Expiration: d.Expiration, MessageId: d.MessageId, Timestamp: d.Timestamp,
 		Type: d.Type, UserId: d.UserId, AppId: d.AppId, Body: d.Body,
 	})
+	if m.Invalid != nil { // the dead-letter queue gets its payload; without a view it blocks the shovel
+		m.View, _ = viewOfAMQP(d.Exchange, d.RoutingKey, &amqp091.Publishing{
+			ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: amqp091.Persistent, MessageId: d.MessageId, Body: d.Body,
+		})
+	}
 	return m
 }
 
 // Receive implements shovel.Source.
 func (s *amqpSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 	s.initial.Store(0)
-	return s.buffer.receive(ctx, s.lost, func() error { return s.reason })
+	reason := func() error { return s.reason }
+	if s.bind == nil {
+		return s.buffer.receive(ctx, s.lost, reason)
+	}
+	for {
+		idle, cancel := context.WithDeadline(ctx, s.bound.Add(rebindInterval))
+		batch, err := s.buffer.receive(idle, s.lost, reason)
+		cancel()
+		if err != context.DeadlineExceeded || ctx.Err() != nil {
+			return batch, err
+		}
+		if err := s.rebind(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// rebind restores the binding once the backlog is moved, because a failure closes the channel.
+func (s *amqpSource) rebind() error {
+	if s.unsettled.Load() > 0 {
+		s.bound = time.Now()
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), rebindTimeout)
+	defer cancel()
+	defer s.conn.interruptAfter(ctx)()
+	return s.bind()
 }
 
 // Settle implements shovel.Source.
@@ -221,7 +283,12 @@ func (s *amqpSource) length(ctx context.Context) (int64, error) {
 func (s *amqpSource) Close() {
 	s.buffer.stop()
 	s.conn.Close()
-	<-s.lost
+	if sub := s.current; sub != nil {
+		<-sub.ended
+		if sub.asked != nil {
+			<-sub.asked
+		}
+	}
 }
 
 // streamIdle is how long a stream must deliver nothing to count as read to its end. AMQP 0-9-1 has

@@ -9,6 +9,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
@@ -19,10 +20,11 @@ var errNack = errors.New("the broker has rejected the message; a queue may be fu
 
 // amqpTarget publishes mandatory messages to another broker, with confirms.
 type amqpTarget struct {
-	conn     *amqpConn
-	channel  *amqp091.Channel
-	closed   chan *amqp091.Error
-	returned chan amqp091.Return // has room for maxUnconfirmed
+	conn      *amqpConn
+	channel   *amqp091.Channel
+	closed    chan *amqp091.Error
+	isTrivium bool
+	returned  chan amqp091.Return // has room for maxUnconfirmed
 }
 
 // maxUnconfirmed bounds the publishes in flight, and with them the buffer for returns.
@@ -31,7 +33,7 @@ const maxUnconfirmed = 512
 func openAMQPTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &amqpTarget{closed: make(chan *amqp091.Error, 1), returned: make(chan amqp091.Return, maxUnconfirmed)}
 	return t, dialAMQP(ctx, spec, u, nil, func(c *amqpConn) (err error) {
-		t.conn = c
+		t.conn, t.isTrivium = c, c.Properties["product"] == "Trivium"
 		if spec.Target.Queue != "" {
 			if err := c.ensureQueue(&spec.Target); err != nil {
 				return err
@@ -51,7 +53,7 @@ func (t *amqpTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	defer t.conn.interruptAfter(ctx)()
 	for part := range slices.Chunk(batch, maxUnconfirmed) {
 		err := t.send(part)
-		if err != nil || slices.ContainsFunc(part, func(m *shovel.Message) bool { return m.Err != nil }) {
+		if err != nil || slices.ContainsFunc(part, func(m *shovel.Message) bool { return m.Err != nil && m.Err != shovel.ErrUnroutable }) {
 			return err
 		}
 	}
@@ -98,7 +100,11 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 }
 
 func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {
-	_, _, p, err := amqpOf(m)
+	exchange, key, p, err := amqpOf(m)
+	// The name of the queue replaces the routing key, by which a queue of Trivium may order messages.
+	if t.isTrivium && m.Exchange == kernel.ExchangeDefault && exchange != kernel.ExchangeDefault && p.Headers[kernel.HeaderKey] == nil {
+		p.Headers[kernel.HeaderKey] = key
+	}
 	if p.UserId != "" && p.UserId != t.conn.user {
 		p.Headers[headerOriginalUser] = p.UserId
 		p.UserId = ""
@@ -112,7 +118,7 @@ func (t *amqpTarget) markReturned(batch []*shovel.Message) {
 	for len(t.returned) > 0 {
 		r := <-t.returned
 		for _, m := range batch {
-			if m.Exchange == r.Exchange && m.Key == r.RoutingKey && bytes.Equal(m.View.Value, r.Body) {
+			if m.Err == nil && m.Exchange == r.Exchange && m.Key == r.RoutingKey && bytes.Equal(m.View.Value, r.Body) {
 				m.Err = shovel.ErrUnroutable
 			}
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/eclipse/paho.golang/paho"
 	"github.com/eclipse/paho.golang/paho/session/state"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
@@ -129,6 +130,12 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 		if _, err := s.client.Subscribe(context.WithoutCancel(ctx), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{options}}); err != nil {
 			s.fail(fmt.Errorf("subscribe to '%s': %w", s.filter, err))
 		}
+		for _, old := range spec.Cancelled {
+			if old.Filter != "" {
+				// A refusal means that the session lacks it, and Receive reports a lost connection.
+				_, _ = s.client.Unsubscribe(context.WithoutCancel(ctx), &paho.Unsubscribe{Topics: []string{old.Filter}})
+			}
+		}
 		close(subscribed)
 	}()
 	select {
@@ -150,13 +157,21 @@ func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 		Properties: append(binary.AppendUvarint(nil, uint64(len(properties))), properties...),
 	}
 	m := &shovel.Message{Topic: p.Topic, Receipt: p}
-	record, err := publication.Record()
-	if err == nil {
-		m.View, err = shovel.NewView(record, true)
+	m.View, m.Invalid = viewOfMQTT(&publication)
+	if m.Invalid != nil { // the dead-letter queue gets its payload; without a view it blocks the shovel
+		publication.Properties = []byte{0}
+		m.View, _ = viewOfMQTT(&publication)
 	}
-	m.Invalid = err
 	s.buffer.add(m, len(p.Payload)+len(properties))
 	return true, nil
+}
+
+func viewOfMQTT(p *mqtt.Publication) (*kernel.View, error) {
+	record, err := p.Record()
+	if err != nil {
+		return nil, err
+	}
+	return shovel.NewView(record, true)
 }
 
 // Receive implements shovel.Source.
@@ -268,7 +283,7 @@ func (t *mqttTarget) outcome(code byte, retained bool) error {
 		return shovel.Refusal(errors.New("no subscription matches the topic"))
 	case code < packets.PubackUnspecifiedError:
 		return nil
-	case code == packets.PubackNotAuthorized, code == packets.PubackTopicNameInvalid, code == packets.PubackPayloadFormatInvalid:
+	case code == packets.PubackTopicNameInvalid, code == packets.PubackPayloadFormatInvalid:
 		return shovel.Refusal(fmt.Errorf("the broker has refused the message with reason code %#x", code))
 	}
 	return fmt.Errorf("the broker has rejected the message with reason code %#x", code)

@@ -69,7 +69,7 @@ func (Dialer) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) (sh
 
 // clientName identifies a shovel at another broker. It has at most 23 characters, all of which
 // every MQTT server must accept.
-func clientName(spec *shovel.Spec, role string) string { return "shovel" + role + spec.ID }
+func clientName(spec *shovel.Spec, role string) string { return "shovel" + role + spec.SubscriberID() }
 
 // hostPort returns the address of a URI.
 func hostPort(u *url.URL, plainPort, tlsPort string) string {

@@ -257,7 +257,7 @@ func (m *migration) decide(q *sourceQueue) (queueState, error) {
 		return queueState{text: "skipped: it is an MQTT subscription", done: true}, nil
 	case named || q.isStream():
 	case q.AutoDelete:
-		return queueState{text: "left for --finish: it is auto-delete, so a lost connection would delete its messages; --pull pulls it now", done: true}, nil
+		return queueState{text: "left for --finish: it is auto-delete; --pull pulls it now", done: true}, nil
 	case !q.Durable && !m.force:
 		return queueState{text: "left for --finish: it is not durable; --force pulls it now", done: true}, nil
 	case q.setting("message-ttl") != nil:
@@ -287,6 +287,9 @@ func (m *migration) startShovel(q *sourceQueue) error {
 		"src-uri": m.source.uri(q.VHost), "src-queue": q.Name, "src-predeclared": true, "src-prefetch-count": 500,
 		"dest-uri": "amqp:///" + strings.ReplaceAll(path(q.VHost), "@", "%40"), "dest-queue": q.Name, "dest-queue-args": q.Arguments,
 		"dest-keep-address": true, "dest-wait-for-room": true, "prevent-loops": false,
+	}
+	if q.AutoDelete { // the end of a consumer would delete it with its messages
+		value["src-poll"] = true
 	}
 	if q.isStream() {
 		value["src-consumer-args"] = map[string]any{"x-stream-offset": "first"}

@@ -102,7 +102,7 @@ func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error)
 		return queueState{text: "pulling", left: *s.Lag, done: *s.Lag == 0}, nil
 	case *s.Lag > 0 || ready > 0:
 		return queueState{text: "pulling", left: max(*s.Lag, ready)}, nil
-	default:
+	case !q.AutoDelete: // the shovel is a consumer unless it polls
 		others--
 	}
 	switch {

@@ -39,7 +39,7 @@ func (a *app) findShovel(name string, err error) error {
 func (a *app) shovelCommand() *cobra.Command {
 	list := a.listCommand("List shovels and moves", "shovels", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"}, column{"to", "dest_uri"}, column{"state", "state"},
-		column{"moved", "forwarded"}, column{"lag", "lag"}, column{"reason", "reason"})
+		column{"moved", "forwarded"}, column{"unroutable", "unroutable"}, column{"dead letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
 	describe := a.verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
 		if err := c.get(a.shovelPath(args[0]), &row); err != nil {
@@ -52,7 +52,7 @@ func (a *app) shovelCommand() *cobra.Command {
 			return a.findShovel(args[0], c.post(a.shovelPath(args[0])+"/"+verb, nil))
 		})
 	}
-	remove := a.verb("delete NAME", "Delete a shovel, or cancel a move", 1, 1, func(c *client, args []string) error {
+	remove := a.verb("delete NAME", "Delete a shovel, or cancel a move; a dead-letter queue with messages stays", 1, 1, func(c *client, args []string) error {
 		return a.findShovel(args[0], c.remove(a.shovelPath(args[0])))
 	})
 	return noun("shovel", "Move messages within the cluster, or to and from other brokers", list, a.setShovel(), describe,
@@ -68,6 +68,9 @@ func (a *app) setShovel() *cobra.Command {
 			return usage("each setting must be KEY=VALUE") // err would quote a password
 		}
 		tenant := firstOf(a.tenant, defaultTenant)
+		if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
+			value["dead-letter-queue"] = string(raw)
+		}
 		for _, side := range []string{"src", "dest"} {
 			for _, key := range []string{"queue", "exchange", "exchange-key", "topic"} { // a name may look like a number
 				if raw, ok := value[side+"-"+key].(json.RawMessage); ok && raw[0] != '"' {

@@ -80,12 +80,19 @@ func (l *uriList) UnmarshalJSON(b []byte) error {
 }
 
 // endpoint reads the keys that begin with side, which is "src" or "dest". As in RabbitMQ, a URI
-// without a host means this cluster, and its path is the virtual host.
-func (r *shovelReader) endpoint(side string) (e shovel.Endpoint) {
+// without a host means this cluster, and its path is the virtual host. Without a URI it is vhost.
+func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 	var uris uriList
-	r.read(side+"-uri", &uris)
-	if len(uris) == 0 {
-		r.fail("'%s-uri' is missing", side)
+	var protocol shovel.Protocol
+	r.read(side+"-protocol", &protocol)
+	given := r.read(side+"-uri", &uris)
+	switch {
+	case !given && (protocol == shovel.MQTT || protocol == shovel.Kafka):
+		uris = uriList{string(protocol) + "://"}
+	case !given:
+		uris = uriList{"amqp://"}
+	case len(uris) == 0:
+		r.fail("'%s-uri' is empty", side)
 		return e
 	}
 	u, err := shovel.ParseURI(uris[0])
@@ -97,14 +104,15 @@ func (r *shovelReader) endpoint(side string) (e shovel.Endpoint) {
 	if e.Protocol == "amqp" {
 		e.Protocol = shovel.AMQP
 	}
-	var protocol shovel.Protocol
-	r.read(side+"-protocol", &protocol)
 	if protocol != "" && protocol != "local" && protocol != e.Protocol {
 		r.fail("'%s-protocol' must be amqp091, local, mqtt or kafka, and agree with the scheme of the URI", side)
 	}
-	if u.Host == "" || protocol == "local" {
-		e.Tenant = cmp.Or(strings.TrimPrefix(u.Path, "/"), kernel.DefaultTenant)
-	} else {
+	switch {
+	case !given:
+		e.Tenant = vhost
+	case u.Host == "" || protocol == "local":
+		e.Tenant, e.LocalURIs = cmp.Or(strings.TrimPrefix(u.Path, "/"), kernel.DefaultTenant), uris
+	default:
 		e.URIs = uris
 	}
 	r.read(side+"-queue", &e.Queue)
@@ -150,7 +158,7 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	for key, raw := range given {
 		r.values[cmp.Or(shovelAliases[key], key)] = raw
 	}
-	spec.Source, spec.Target = r.endpoint("src"), r.endpoint("dest")
+	spec.Source, spec.Target = r.endpoint("src", vhost), r.endpoint("dest", vhost)
 	r.end(&spec)
 	var arguments, properties fieldtable.Object
 	spec.Source.ConsumerArguments, arguments = r.object("src-consumer-args")
@@ -165,11 +173,13 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	r.read("src-prefetch-count", &prefetch)
 	r.read("reconnect-delay", &delay)
 	spec.Prefetch, spec.MaxBackoff = int(prefetch), time.Duration(min(delay, 86400))*time.Second
+	spec.Source.Poll = r.flag("src-poll", false)
 	spec.ForwardHeaders = r.flag("dest-add-forward-headers", false)
 	spec.TimestampHeader = r.flag("dest-add-timestamp-header", false)
 	spec.KeepAddress = r.flag("dest-keep-address", false)
 	spec.WaitForRoom = r.flag("dest-wait-for-room", false)
 	spec.PreventLoops = r.flag("prevent-loops", true)
+	r.read("dead-letter-queue", &spec.DeadLetterQueue)
 	var mode string
 	if r.read("ack-mode", &mode) && !slices.Contains([]string{"on-confirm", "on-publish", "no-ack"}, mode) { // all wait for the confirm
 		r.fail("'ack-mode' must be on-confirm, on-publish or no-ack")
@@ -181,23 +191,34 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	if r.err != nil {
 		return spec, r.err
 	}
-	spec.Parameters = withoutSecrets(given)
+	spec.Parameters = withURIs(given, &spec, shovel.Redact)
 	return spec, spec.Check()
 }
 
-// withoutSecrets encodes a valid parameter value with its URIs redacted.
-func withoutSecrets(value map[string]json.RawMessage) json.RawMessage {
-	for _, key := range []string{"src-uri", "dest-uri"} {
-		var uris uriList
-		_ = json.Unmarshal(value[key], &uris) // it has been read before
+// ShovelWithSecrets returns the value of a shovel parameter as it was given, with its passwords.
+func ShovelWithSecrets(spec *shovel.Spec) json.RawMessage {
+	var value map[string]json.RawMessage
+	if json.Unmarshal(spec.Parameters, &value) != nil {
+		return spec.Parameters
+	}
+	return withURIs(value, spec, func(uri string) string { return uri })
+}
+
+// withURIs encodes a valid parameter value with the URIs of spec, as show presents them.
+func withURIs(value map[string]json.RawMessage, spec *shovel.Spec, show func(uri string) string) json.RawMessage {
+	for key, e := range map[string]*shovel.Endpoint{"src-uri": &spec.Source, "dest-uri": &spec.Target} {
+		uris := slices.Concat(e.URIs, e.LocalURIs)
+		if len(uris) == 0 {
+			continue
+		}
 		for i := range uris {
-			uris[i] = shovel.Redact(uris[i])
+			uris[i] = show(uris[i])
 		}
-		var redacted any = uris
+		var shown any = uris
 		if value[key][0] == '"' {
-			redacted = uris[0]
+			shown = uris[0]
 		}
-		value[key], _ = json.Marshal(redacted) // strings only
+		value[key], _ = json.Marshal(shown) // strings only
 	}
 	encoded, _ := json.Marshal(value) // valid JSON only
 	return encoded

@@ -67,7 +67,7 @@ func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 		g.ActiveTag = []byte(tag)
 	}
 	if name, ok := addr.Route(); ok {
-		r := v.s.cfg.Shovels.RouteStatus(addr.Tenant, name) // zero until the route runs
+		r := v.s.cfg.Routes.Status(addr.Tenant, name) // zero until the route runs
 		g.Route = &statuspb.Route{Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection)}
 	}
 	if detail.GetBacklog() && current[statuspb.Ready]+current[statuspb.Unacked]+current[statuspb.Delayed] > 0 {

@@ -29,7 +29,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
-	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/delivery/topicroute"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -68,7 +68,7 @@ type Config struct {
 	DeadLetters *deadletter.Service
 	Retained    *retained.Service
 	Sessions    *session.Service
-	Shovels     *shovel.Service
+	Routes      *topicroute.Service
 	Traffic     *kernel.Traffic
 	Clients     Clients
 	Events      *clientevent.Log

@@ -21,8 +21,8 @@ func hasQueue(b *broker.Broker, name string) bool {
 
 const hour = int64(time.Hour / time.Millisecond)
 
-// TestUnusedQueuesExpire checks that the same operations count as queue use as in
-// RabbitMQ.
+// TestUnusedQueuesExpire checks that the same operations count as queue use as for
+// RabbitMQ's classic queues.
 func TestUnusedQueuesExpire(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -39,7 +39,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			}
 		}},
 		{
-			name: "declaration of a quorum queue", spec: topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments},
+			name: "declaration of a quorum queue", stays: true, spec: topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments},
 			use: func(t *testing.T, c *broker.Conn) {
 				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments})
 			},

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -22,7 +23,10 @@ func orderingKey(v *record.View, orderBy string) []byte {
 	if byHeader && name != kernel.HeaderKey { // that header is stored as the record key
 		value, ok := v.Header(name)
 		if !ok {
-			value, _ = v.Header(kernel.HeaderUser + name)
+			value, ok = v.Header(kernel.HeaderUser + name)
+		}
+		if !ok && v.IsBrokerEncoded() {
+			value = typedHeader(v, name)
 		}
 		return value
 	}
@@ -32,10 +36,21 @@ func orderingKey(v *record.View, orderBy string) []byte {
 	// The routing key of the default exchange is the name of the queue.
 	if exchange, ok := v.Header(kernel.HeaderExchange); byHeader || ok && len(exchange) == 0 {
 		if _, keyed := v.Header(kernel.HeaderRoute); !keyed {
-			return nil
+			return typedHeader(v, kernel.HeaderKey) // only a string becomes the record key
 		}
 	}
 	return v.Key
+}
+
+// typedHeader returns the bytes of an AMQP header that has no text form, or nil.
+func typedHeader(v *record.View, name string) []byte {
+	table, _ := v.Header(kernel.HeaderTable)
+	for w := fieldtable.WalkTable(table); w.Next(); {
+		if string(w.Name) == name {
+			return w.Value
+		}
+	}
+	return nil
 }
 
 func hashKey(key []byte) sharegroup.Key {

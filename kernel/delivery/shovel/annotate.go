@@ -43,6 +43,13 @@ func annotate(spec *Spec, cluster string, m *Message) error {
 	if err != nil {
 		return err
 	}
+	if _, died := reserved(m.View, kernel.HeaderDeath); !died { // any x-death is a client's
+		for i, h := range r.Headers {
+			if kernel.IsDeathHeader(h.Key) {
+				r.Headers[i].Key = kernel.HeaderUser + h.Key
+			}
+		}
+	}
 	m.View, err = NewView(r, true)
 	return err
 }

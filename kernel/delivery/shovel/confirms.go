@@ -7,26 +7,25 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// confirms collects the outcomes of the publishes of a target within the cluster.
-type confirms struct {
-	// classify marks the errors that are refusals.
+// Confirms collects the outcomes of the publishes of a target within the cluster.
+type Confirms struct {
 	classify func(error) error
-	// passRefused is that of the runner. Without it, no message is published after a refused one.
-	passRefused bool
-	flushed     chan struct{} // capacity 1
+	flushed  chan struct{} // capacity 1
 
 	mu       sync.Mutex
 	results  []kernel.Result // by token
 	inFlight int
 }
 
-func newConfirms(classify func(error) error, passRefused bool) *confirms {
-	return &confirms{classify: classify, passRefused: passRefused, flushed: make(chan struct{}, 1)}
+// NewConfirms returns the kernel.Completion for a target's publisher. classify converts each failure,
+// and wraps those that are the fault of one message with Refusal.
+func NewConfirms(classify func(error) error) *Confirms {
+	return &Confirms{classify: classify, flushed: make(chan struct{}, 1)}
 }
 
-// send implements Target.Send. publish starts one publish, and Completed follows unless it returns
-// an error. After an error of send, c must not be used again.
-func (c *confirms) send(ctx context.Context, batch []*Message, publish func(m *Message, token uint64) error) error {
+// Send implements Target.Send. publish starts one publish, and Completed follows unless it returns
+// an error. After an error of Send, c must not be used again.
+func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *Message, token uint64) error) error {
 	c.mu.Lock()
 	c.results = make([]kernel.Result, len(batch))
 	c.mu.Unlock()
@@ -40,7 +39,7 @@ func (c *confirms) send(ctx context.Context, batch []*Message, publish func(m *M
 			continue
 		}
 		m.Err = c.classify(err)
-		if !c.passRefused || !isRefusal(m.Err) {
+		if !isRefusal(m.Err) {
 			break
 		}
 	}
@@ -57,7 +56,7 @@ func (c *confirms) send(ctx context.Context, batch []*Message, publish func(m *M
 		case res.Err != nil:
 			batch[i].Err = c.classify(res.Err)
 		case res.Unmatched:
-			batch[i].Err = c.classify(errUnmatched)
+			batch[i].Err = c.classify(ErrUnmatched)
 		default:
 			batch[i].Err = nil
 		}
@@ -65,11 +64,11 @@ func (c *confirms) send(ctx context.Context, batch []*Message, publish func(m *M
 	return nil
 }
 
-// errUnmatched is passed to classify for kernel.Result.Unmatched. It may return nil for it.
-var errUnmatched = &kernel.Error{Code: kernel.CodeNotFound, Detail: "no subscription matches the topic"}
+// ErrUnmatched is passed to classify for kernel.Result.Unmatched. It may return nil for it.
+var ErrUnmatched = &kernel.Error{Code: kernel.CodeNotFound, Detail: "no subscription matches the topic"}
 
 // add adds to the publishes in flight and returns their number.
-func (c *confirms) add(n int) int {
+func (c *Confirms) add(n int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.inFlight += n
@@ -77,7 +76,7 @@ func (c *confirms) add(n int) int {
 }
 
 // Completed implements kernel.Completion.
-func (c *confirms) Completed(token uint64, res kernel.Result) {
+func (c *Confirms) Completed(token uint64, res kernel.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.results[token] = res
@@ -85,4 +84,4 @@ func (c *confirms) Completed(token uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (c *confirms) Flush() { kernel.Signal(c.flushed) }
+func (c *Confirms) Flush() { kernel.Signal(c.flushed) }

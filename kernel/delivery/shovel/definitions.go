@@ -96,14 +96,24 @@ func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx 
 		tx.Add(op)
 		return nil
 	})
-	if err == nil && old != nil && (next == nil || next.Source.identity() != old.Source.identity()) {
-		s.deleteOwnQueue(ctx, old)
+	if err != nil || next == old {
+		return old, next, err
+	}
+	if next != nil && next.Result == nil && !next.Source.Remote() {
+		// A subscription is then in force when the call returns, and begins before the one that it
+		// replaces ends. The shovel repeats this and reports a failure.
+		if !next.Stopped || old != nil && old.Source.collects() && next.Source.collects() && old.ID != next.ID {
+			_ = s.declareSource(ctx, next)
+		}
+	}
+	if old != nil {
+		s.deleteUnusedQueues(ctx, old, next)
 	}
 	return old, next, err
 }
 
-// Put creates or replaces a shovel. A replaced one keeps its progress if its source is the same and
-// it has not finished, and keeps each password for which the new URI has Redacted. A shovel that
+// Put creates or replaces a shovel. A replaced one keeps its backlog, its progress if its source is the
+// same and it has not finished, and each password for which the new URI has Redacted. A shovel that
 // lacks a password is stored as stopped.
 //
 // The caller decides who may name spec.User and who may reach other brokers. If authorize is set,
@@ -127,7 +137,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 			return false, err
 		}
 	}
-	old, next, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+	old, _, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
 		next := spec
 		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
 		if old == nil {
@@ -137,15 +147,8 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next.Source.restorePasswords(&old.Source)
 		next.Target.restorePasswords(&old.Target)
 		next.Stopped = next.Stopped || next.LacksPassword()
-		if old.Result == nil && old.Source.identity() == next.Source.identity() && old.Until == next.Until && old.Count == next.Count {
-			next.ID, next.Created = old.ID, old.Created
-		}
-		return &next, nil
+		return &next, next.inherit(old)
 	})
-	if err == nil && !next.Source.Remote() && !next.Stopped {
-		// A subscription is then in force when Put returns. The shovel repeats this and reports a failure.
-		_ = s.declareSource(ctx, next)
-	}
 	return old == nil, err
 }
 
@@ -177,7 +180,7 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 }
 
 // Delete deletes a shovel. Messages that it has not moved stay at the source, unless that is a
-// queue which the shovel made for itself. Errors: CodeNotFound.
+// queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound.
 func (s *Service) Delete(ctx context.Context, tenant, name string) error {
 	_, _, err := s.change(ctx, tenant, name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
 		if old == nil {

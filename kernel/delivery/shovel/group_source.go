@@ -2,6 +2,7 @@ package shovel
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -16,20 +17,21 @@ import (
 // would bring them closer to their delivery limit.
 const noTimeout = 50 * 365 * 24 * time.Hour
 
-// groupSource consumes from a share group that this node leads. It reads the next batch while the
-// current one is stored.
-type groupSource struct {
+// GroupSource consumes from a share group that this node leads. It reads the next batch while the
+// current one is stored. It implements Limited.
+type GroupSource struct {
 	leader     *leader.Leader
 	id         store.ShareGroupID
 	topic      string
 	partitions int32
 	prefetch   int
-	// refused, if set, chooses the outcome of a refused message.
-	refused func(*Message) kernel.Outcome
+	// Refused, if set, chooses the outcome of a refused message, which is otherwise accepted.
+	Refused func(*Message) kernel.Outcome
 
 	consumer datagroup.Consumer
 	arrived  chan struct{} // signaled when next or ended is set
 	out      []*Message    // received and not settled
+	limit    int
 
 	mu        sync.Mutex
 	next      []*Message
@@ -38,12 +40,13 @@ type groupSource struct {
 	ended     error
 }
 
-func joinGroup(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (*groupSource, error) {
+// JoinGroup adds a consumer with a tag to share group g of topic t.
+func JoinGroup(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (*GroupSource, error) {
 	id, err := l.ShareGroup(g.Topic, g.Address.Group)
 	if err != nil {
 		return nil, err
 	}
-	s := &groupSource{leader: l, id: id, topic: t.Name, partitions: t.Partitions, prefetch: prefetch, arrived: make(chan struct{}, 1)}
+	s := &GroupSource{leader: l, id: id, topic: t.Name, partitions: t.Partitions, prefetch: prefetch, limit: math.MaxInt, arrived: make(chan struct{}, 1)}
 	s.consumer, err = l.Join(ctx, &datagroup.JoinRequest{
 		Topic: g.Topic, Group: g.Address.Group, Revision: g.Created, Options: kernel.ConsumerOptions{Tag: tag, Timeout: noTimeout},
 	}, s)
@@ -51,7 +54,7 @@ func joinGroup(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *catalo
 }
 
 // Deliver implements kernel.Receiver.
-func (s *groupSource) Deliver(batch []kernel.Delivery) {
+func (s *GroupSource) Deliver(batch []kernel.Delivery) {
 	messages := make([]Message, len(batch))
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +73,7 @@ func (s *groupSource) Deliver(batch []kernel.Delivery) {
 }
 
 // Ended implements kernel.Receiver.
-func (s *groupSource) Ended(reason error) {
+func (s *GroupSource) Ended(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = reason
@@ -78,13 +81,13 @@ func (s *groupSource) Ended(reason error) {
 }
 
 // Receive implements Source.
-func (s *groupSource) Receive(ctx context.Context) ([]*Message, error) {
+func (s *GroupSource) Receive(ctx context.Context) ([]*Message, error) {
 	for {
 		s.mu.Lock()
 		batch, ended := s.next, s.ended
-		more := s.prefetch - s.credit
+		more := max(min(s.prefetch, max(s.limit-len(s.out)-len(batch), 0))-s.credit, 0)
 		s.next, s.nextBytes = nil, 0
-		s.credit = s.prefetch
+		s.credit += more
 		s.mu.Unlock()
 		s.out = append(s.out, batch...)
 		if ended != nil {
@@ -104,12 +107,25 @@ func (s *groupSource) Receive(ctx context.Context) ([]*Message, error) {
 	}
 }
 
+// Limit implements Limited. Receive grants the credit for a higher limit.
+func (s *GroupSource) Limit(_ context.Context, n int) error {
+	s.limit = n
+	s.mu.Lock()
+	excess := max(s.credit-max(n-len(s.next), 0), 0)
+	s.credit -= excess
+	s.mu.Unlock()
+	if excess > 0 {
+		s.consumer.Credit(-excess)
+	}
+	return nil
+}
+
 // Settle implements Source.
-func (s *groupSource) Settle(_ context.Context, batch []*Message) error {
+func (s *GroupSource) Settle(_ context.Context, batch []*Message) error {
 	for _, m := range batch {
 		outcome := kernel.Accept
-		if m.Err != nil {
-			outcome = s.refused(m)
+		if m.Err != nil && s.Refused != nil {
+			outcome = s.Refused(m)
 		}
 		s.consumer.Settle(outcome, m.Partition, m.Offset, m.Offset)
 	}
@@ -119,13 +135,13 @@ func (s *groupSource) Settle(_ context.Context, batch []*Message) error {
 }
 
 // Lag implements Source.
-func (s *groupSource) Lag(context.Context) (int64, error) {
+func (s *GroupSource) Lag(context.Context) (int64, error) {
 	ready, held, _ := s.leader.Store().Count(s.id)
 	return ready + held, nil
 }
 
 // Close implements Source. The deliveries that it returns are not counted.
-func (s *groupSource) Close() {
+func (s *GroupSource) Close() {
 	s.consumer.Stop() // no Deliver call follows
 	for _, m := range append(s.out, s.next...) {
 		s.consumer.Settle(kernel.Cancel, m.Partition, m.Offset, m.Offset)

@@ -20,14 +20,22 @@ import (
 // ownPrefix begins the name of such a queue.
 const ownPrefix = "shovel."
 
-// ownName returns the name of such a queue or share group. Shovels of different tenants may have
-// one name and one source, and each must get all its messages.
-func ownName(spec *Spec) string {
-	if spec.Source.Tenant == spec.Tenant {
-		return ownPrefix + spec.Name
+// ownName returns the name of such a queue or share group.
+func ownName(spec *Spec) string { return ownPrefix + spec.nameIn(spec.Source.Tenant) }
+
+// ownGroup returns the address of such a share group.
+func ownGroup(spec *Spec, topic string) string {
+	return kernel.ShareGroupAddress{Group: ownName(spec), Topic: topic}.String()
+}
+
+// nameIn names a shovel among those that declare queues in a tenant. Shovels of different tenants may
+// have one name and one source, and each must get all its messages.
+func (s *Spec) nameIn(tenant string) string {
+	if tenant == s.Tenant {
+		return s.Name
 	}
-	sum := sha256.Sum256([]byte(spec.Tenant))
-	return fmt.Sprintf("%s%s.%x", ownPrefix, spec.Name, sum[:8])
+	sum := sha256.Sum256([]byte(s.Tenant))
+	return fmt.Sprintf("%s.%x", s.Name, sum[:8])
 }
 
 // client returns a client with the current permissions of a shovel's user in a tenant.
@@ -61,7 +69,7 @@ func sourceQueue(state *catalog.State, spec *Spec) (name string, own bool) {
 		}
 		topic = e.Queue
 	}
-	return kernel.ShareGroupAddress{Group: ownName(spec), Topic: topic}.String(), true
+	return ownGroup(spec, topic), true
 }
 
 // findQueue returns the share group of a queue or share address, or nil, and its topic.
@@ -89,7 +97,7 @@ func findSource(state *catalog.State, spec *Spec) (*kernel.Topic, *catalog.Share
 // locate returns the data group whose leader runs a shovel: that of its source, so that the two
 // fail together and the order survives, or else the tenant's home group.
 func locate(state *catalog.State, spec *Spec) kernel.Location {
-	if topic, g := findSource(state, spec); g != nil {
+	if topic, g := findSource(state, spec.current()); g != nil {
 		return topic.Location
 	}
 	if t, ok := state.Tenant(spec.Tenant); ok {
@@ -184,10 +192,29 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 			return err
 		}
 	}
-	if e.Exchange == nil {
+	if e.Exchange != nil {
+		_ = s.rebind(ctx, spec.Tenant, spec.Name) // the status shows a failure, and the backlog need not wait
+	}
+	return nil
+}
+
+// declareTarget creates a missing queue. It creates a missing topic once a message, which may be nil,
+// tells the number of partitions.
+func (s *Service) declareTarget(ctx context.Context, c *topology.Client, e *Endpoint, m *Message) error {
+	if e.Queue != "" {
+		if _, _, err := s.queueFor(c, e.Queue); kernel.CodeOf(err) != kernel.CodeNotFound {
+			return err
+		}
+		return s.declareQueue(ctx, c, e)
+	}
+	if _, ok := c.Topic(e.Topic); ok || e.Protocol != Kafka || m == nil {
 		return nil
 	}
-	return c.Bind(ctx, kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")})
+	if e.Predeclared {
+		return topology.NoTopic(e.Topic)
+	}
+	_, err := c.CreateTopic(ctx, topology.TopicSpec{Name: e.Topic, Partitions: max(m.Partitions, 1), Retention: kernel.RetainWeek})
+	return err
 }
 
 // declareQueue creates the missing queue of an endpoint, unless that is predeclared.
@@ -208,16 +235,16 @@ func (s *Service) declareQueue(ctx context.Context, c *topology.Client, e *Endpo
 }
 
 // deleteOwnQueue deletes the queue that a shovel has declared for itself, if there is one.
-func (s *Service) deleteOwnQueue(ctx context.Context, spec *Spec) {
+func (s *Service) deleteOwnQueue(ctx context.Context, spec *Spec, ifEmpty bool) {
 	name, own := sourceQueue(s.cfg.View.State(), spec)
 	if !own || spec.Source.Remote() {
 		return
 	}
 	c, err := s.client(spec, spec.Source.Tenant)
 	if err == nil {
-		_, err = c.DeleteQueue(ctx, name, false, false)
+		_, err = c.DeleteQueue(ctx, name, false, ifEmpty)
 	}
-	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+	if err != nil && !ifEmpty && kernel.CodeOf(err) != kernel.CodeNotFound {
 		s.cfg.Logger.Warn().Err(err).Str("vhost", spec.Source.Tenant).Str("queue", name).
 			Msg("failed to delete the queue of a shovel; it collects messages until it is deleted")
 	}

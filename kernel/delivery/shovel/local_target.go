@@ -21,7 +21,7 @@ type localTarget struct {
 	spec      *Spec
 	client    *topology.Client
 	publisher *publish.Publisher
-	confirms  *confirms
+	confirms  *Confirms
 	throttle  quota.Throttle
 
 	room map[kernel.TopicID]*shovelpb.RoomResponse // what the current batch may still add
@@ -37,10 +37,10 @@ func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget
 		return nil, err
 	}
 	t := &localTarget{s: s, spec: spec, client: c, room: map[kernel.TopicID]*shovelpb.RoomResponse{}}
-	if err := t.declare(ctx, nil); err != nil {
+	if err := s.declareTarget(ctx, c, &spec.Target, nil); err != nil {
 		return nil, err
 	}
-	t.confirms = newConfirms(t.classify, spec.IsMove())
+	t.confirms = NewConfirms(t.classify)
 	t.publisher = s.cfg.Publish.NewShovelPublisher(c, ctx.Done(), t.confirms, true)
 	switch {
 	case spec.Source.Remote() || spec.Source.Tenant != spec.Target.Tenant:
@@ -51,36 +51,16 @@ func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget
 	return t, nil
 }
 
-// declare creates a missing queue. It creates a missing topic once a message, which may be nil,
-// tells the number of partitions.
-func (t *localTarget) declare(ctx context.Context, m *Message) error {
-	e := &t.spec.Target
-	if e.Queue != "" {
-		if _, _, err := t.s.queueFor(t.client, e.Queue); kernel.CodeOf(err) != kernel.CodeNotFound {
-			return err
-		}
-		return t.s.declareQueue(ctx, t.client, e)
-	}
-	if _, ok := t.client.Topic(e.Topic); ok || e.Protocol != Kafka || m == nil {
-		return nil
-	}
-	if e.Predeclared {
-		return topology.NoTopic(e.Topic)
-	}
-	_, err := t.client.CreateTopic(ctx, topology.TopicSpec{Name: e.Topic, Partitions: max(m.Partitions, 1), Retention: kernel.RetainWeek})
-	return err
-}
-
 // Send implements Target.
 func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 	if err := t.client.CheckAccess(); err != nil {
 		return err
 	}
-	if err := t.declare(ctx, batch[0]); err != nil {
+	if err := t.s.declareTarget(ctx, t.client, &t.spec.Target, batch[0]); err != nil {
 		return err
 	}
 	clear(t.room)
-	return t.confirms.send(ctx, batch, func(m *Message, token uint64) error {
+	err := t.confirms.Send(ctx, batch, func(m *Message, token uint64) error {
 		if !t.throttle.Wait(ctx.Done(), quota.Publish{Messages: 1, Bytes: m.View.Size}) {
 			return ctx.Err()
 		}
@@ -90,8 +70,23 @@ func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 		case e.Protocol == Kafka || e.Queue != "" || t.spec.Redrive:
 			return t.toQueue(ctx, m, token)
 		}
-		return t.toExchange(m, token)
+		return t.toExchange(m, token, false)
 	})
+	for _, m := range batch {
+		if errors.Is(m.Err, kernel.ErrQueueFull) {
+			t.refuseIfTooLarge(m)
+		}
+	}
+	return err
+}
+
+// refuseIfTooLarge looks at a message that a queue behind an exchange has rejected as if it were full.
+func (t *localTarget) refuseIfTooLarge(m *Message) {
+	for _, q := range t.s.boundedBehind(t.client, m.Exchange, m.Key) {
+		if err := q.checkSize(int64(len(m.View.Value))); err != nil {
+			m.Err = Refusal(err)
+		}
+	}
 }
 
 // Close implements Target.
@@ -99,21 +94,26 @@ func (t *localTarget) Close() { t.publisher.Close() }
 
 var errNoSubscribers = Refusal(errors.New("no subscription matches the topic"))
 
-// classify marks the errors that are the fault of one message.
+// classify marks the errors that are the fault of one message. A shovel waits for a missing target or
+// permission, but a move must end.
 func (t *localTarget) classify(err error) error {
 	switch code := kernel.CodeOf(err); {
-	case err == error(errUnmatched) && t.spec.Target.Protocol == MQTT && !t.spec.Consumes():
+	case err == error(ErrUnmatched) && t.spec.Target.Protocol == MQTT && !t.spec.Consumes():
 		return nil
-	case code == kernel.CodeTooLarge, code == kernel.CodeInvalidName, code == kernel.CodeInvalid, code == kernel.CodeNotFound,
-		code == kernel.CodeAccessRefused, code == kernel.CodePrecondition:
+	case err == error(ErrUnmatched):
+		return ErrUnroutable
+	case code == kernel.CodeTooLarge, code == kernel.CodeInvalidName, code == kernel.CodeInvalid,
+		t.spec.IsMove() && (code == kernel.CodeNotFound || code == kernel.CodeAccessRefused || code == kernel.CodePrecondition):
 		return Refusal(err)
 	}
 	return err
 }
 
-func (t *localTarget) toExchange(m *Message, token uint64) error {
+// toExchange publishes to m.Exchange. With keepKey, the former routing key stays the record's key.
+func (t *localTarget) toExchange(m *Message, token uint64, keepKey bool) error {
 	copyRecord(&t.record, m.View)
-	setAddress(&t.record, m.Exchange, m.Key, m.address().ownKey)
+	from := m.address()
+	setAddress(&t.record, m.Exchange, m.Key, from.ownKey || keepKey && from.exchange != kernel.ExchangeDefault)
 	opt := kernel.PublishOptions{Mandatory: true}
 	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
 		opt.Fields = fieldtable.FieldsOf(table)
@@ -130,7 +130,7 @@ func (t *localTarget) toMQTT(m *Message, token uint64) error {
 	copyRecord(r, m.View)
 	removeHeaders(r, kernel.HeaderExchange, kernel.HeaderOrigin)
 	if !slices.ContainsFunc(r.Headers, func(h kernel.Header) bool { return h.Key == kernel.HeaderQoS }) {
-		addHeader(r, kernel.HeaderQoS, headerDigits[1])
+		addHeader(r, kernel.HeaderQoS, headerOne)
 	}
 	setKey(r, m.Key, m.address().ownKey)
 	_, retain := reserved(m.View, kernel.HeaderRetain)
@@ -151,6 +151,9 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	if err != nil {
 		return err
 	}
+	if t.spec.Redrive && t.s.cfg.View.State().ShareGroupCount(topic.ID) > 1 {
+		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, m.Key, "its other share groups would receive the message again; a move to the queue accepts that")
+	}
 	if err := t.reserve(ctx, topic, g, int64(len(m.View.Value))); err != nil {
 		return err
 	}
@@ -161,7 +164,7 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 		t.builder.Append(new(m.View.Record()))
 		return t.publisher.ToPartition(topic, m.PartitionIn(topic.Partitions), t.builder.Bytes(), token)
 	case !isTopic && !t.spec.KeepAddress && !kernel.IsShare(m.Key):
-		return t.toExchange(m, token)
+		return t.toExchange(m, token, t.ordersByKey(topic, g))
 	}
 	copyRecord(&t.record, m.View)
 	if t.spec.Redrive {
@@ -170,37 +173,48 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	return t.publisher.ToQueue(topic.Name, &t.record, token)
 }
 
-// restoreAddress gives t.record the exchange and routing key that it had before it last died.
-func (t *localTarget) restoreAddress(m *Message) {
-	if d, ok := t.s.lastDeath(m.View); ok && len(d.RoutingKeys) > 0 && max(len(d.Exchange), len(d.RoutingKeys[0])) <= kernel.MaxName {
-		setAddress(&t.record, d.Exchange, d.RoutingKeys[0], m.address().ownKey)
+// ordersByKey reports whether a queue needs the keys of its records. g may be nil.
+func (t *localTarget) ordersByKey(topic *kernel.Topic, g *catalog.ShareGroup) bool {
+	if g == nil {
+		return false
 	}
+	limits := t.s.cfg.View.Limits(topic, g)
+	return limits != nil && limits.OrderBy == kernel.OrderByKey
+}
+
+// restoreAddress gives t.record the exchange and routing key that it had before it last died. If a
+// client wrote that history, they are those of a publish to the queue.
+func (t *localTarget) restoreAddress(m *Message) {
+	exchange, key := kernel.ExchangeDefault, m.Key
+	history, _ := reserved(m.View, kernel.HeaderDeath)
+	if deaths := kernel.ReadDeaths(history); len(deaths) > 0 {
+		if d := deaths[0]; len(d.RoutingKeys) > 0 && max(len(d.Exchange), len(d.RoutingKeys[0])) <= kernel.MaxName {
+			exchange, key = d.Exchange, d.RoutingKeys[0]
+		}
+	}
+	setAddress(&t.record, exchange, key, m.address().ownKey)
 }
 
 // reserve takes room for a message within a queue's length limits. A queue would otherwise drop its
 // oldest messages, or dead-letter each attempt. g may be nil.
 func (t *localTarget) reserve(ctx context.Context, topic *kernel.Topic, g *catalog.ShareGroup, size int64) error {
-	if g == nil {
+	q, ok := t.s.bounded(topic, g, t.spec.WaitForRoom)
+	if !ok {
 		return nil
 	}
-	limits := t.s.cfg.View.Limits(topic, g)
-	if limits == nil || limits.MaxLength < 0 && limits.MaxBytes < 0 || limits.Overflow == kernel.DropHead && !t.spec.WaitForRoom {
-		return nil
-	}
-	if limits.MaxBytes >= 0 && size > limits.MaxBytes {
-		return kernel.Errorf(kernel.CodeTooLarge, topology.KindQueue, topic.Name, "the message is larger than the queue's x-max-length-bytes")
+	if err := q.checkSize(size); err != nil {
+		return err
 	}
 	room := t.room[topic.ID]
 	if room == nil {
 		var err error
-		req := &shovelpb.RoomRequest{Topic: topic.ID[:], Group: []byte(g.Address.Group)}
-		if room, err = t.s.at(topic.Location).Room(ctx, req); err != nil {
+		if room, err = t.s.roomIn(ctx, q); err != nil {
 			return err
 		}
 		t.room[topic.ID] = room
 	}
 	if room.Messages < 1 || room.Bytes < size {
-		return kernel.Errorf(kernel.CodeLimit, topology.KindQueue, topic.Name, "it is at its length limit; the shovel waits for room")
+		return q.errFull()
 	}
 	room.Messages--
 	room.Bytes -= size

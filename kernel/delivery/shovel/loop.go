@@ -6,9 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // HeaderPath lists the places that shovels have taken a message from and to, separated by commas.
@@ -70,12 +67,11 @@ func (s *Service) extendPath(m *Message, from, to string, mayReturn bool) (loop 
 	}
 	value := strings.Join(append(path, to), ",")
 	r := m.View.Record()
-	removeHeaders(&r, HeaderPath)
-	addHeader(&r, HeaderPath, []byte(value))
-	for i := range r.Headers {
-		if h := &r.Headers[i]; h.Key == kernel.HeaderTable && m.View.IsBrokerEncoded() {
-			h.Value = fieldtable.WithText(h.Value, HeaderPath, value)
-		}
+	if m.View.IsBrokerEncoded() {
+		setText(&r, HeaderPath, value)
+	} else {
+		removeHeaders(&r, HeaderPath)
+		addHeader(&r, HeaderPath, []byte(value))
 	}
 	m.View, err = NewView(&r, m.View.IsBrokerEncoded())
 	return false, err

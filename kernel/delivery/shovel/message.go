@@ -3,10 +3,12 @@ package shovel
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -29,7 +31,9 @@ type Message struct {
 	// Err is the outcome of the latest attempt. It is nil once the target has stored the message.
 	Err error
 
-	looped bool // omitted because the target has had it
+	received *kernel.View // View before the shovel changed it; may be nil
+	looped   bool         // omitted because the target has had it
+	stored   bool         // the target has it, and it waits behind a refused message
 }
 
 // refusal is an outcome for which the message is at fault, and not the target.
@@ -38,8 +42,8 @@ type refusal struct{ error }
 // Unwrap returns the cause.
 func (r refusal) Unwrap() error { return r.error }
 
-// Refusal marks err as the fault of one message: it is unroutable, oversized or not permitted, and
-// other messages may succeed.
+// Refusal marks err as the fault of one message: it is unroutable, oversized or invalid. Waiting does
+// not help it, and other messages may succeed.
 func Refusal(err error) error { return refusal{err} }
 
 func isRefusal(err error) bool {
@@ -113,11 +117,14 @@ func (m *Message) address() address {
 	return address{key: m.Topic, name: m.Topic, ownKey: true}
 }
 
-// headerDigits holds the header values "0", "1" and "2".
-var headerDigits = [...][]byte{[]byte("0"), []byte("1"), []byte("2")}
+// headerOne is the header value for true, and for QoS 1.
+var headerOne = []byte("1")
 
 // copyRecord sets r, whose header slice it reuses, to a record that the broker may encode as its
 // own. A Kafka producer's headers get a prefix where the broker would trust them. r aliases v.
+//
+// As if a client had published it, the record's AMQP expiration starts again, and its earlier deaths
+// form no cycle. An MQTT expiry interval goes on, as in a bridge.
 func copyRecord(r *kernel.Record, v *kernel.View) {
 	*r = kernel.Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp, Headers: r.Headers[:0]}
 	own := v.IsBrokerEncoded()
@@ -127,10 +134,50 @@ func copyRecord(r *kernel.Record, v *kernel.View) {
 		if !own && (strings.HasPrefix(name, kernel.HeaderReserved) || name == kernel.HeaderUserID || kernel.IsDeathHeader(name)) {
 			name = kernel.HeaderUser + name
 		}
+		switch name {
+		case kernel.HeaderDeath:
+			value = EndCycle(value)
+		case kernel.HeaderExpiresAt:
+			stated, _ := v.Header(kernel.HeaderTTL)
+			if ttl, err := strconv.ParseInt(string(stated), 10, 64); err == nil {
+				value = strconv.AppendInt(nil, kernel.Millis()+ttl, 10)
+			}
+		}
 		addHeader(r, name, value)
 	}
 	if !own {
-		addHeader(r, kernel.HeaderFromKafka, headerDigits[1])
+		addHeader(r, kernel.HeaderFromKafka, headerOne)
+	}
+}
+
+// EndCycle returns the value of a kernel.HeaderDeath for a message that is published again.
+func EndCycle(value []byte) []byte {
+	deaths := kernel.ReadDeaths(value)
+	if len(deaths) == 0 || deaths[0].Moved {
+		return value
+	}
+	deaths[0].Moved = true
+	return kernel.AppendDeaths(nil, deaths)
+}
+
+// hasExpired reports whether the deadline of a record has passed.
+func hasExpired(v *kernel.View) bool {
+	value, ok := reserved(v, kernel.HeaderExpiresAt)
+	if !ok {
+		return false
+	}
+	at, err := strconv.ParseInt(string(value), 10, 64)
+	return err == nil && at <= kernel.Millis()
+}
+
+// setText sets an application header of a record that the broker encodes.
+func setText(r *kernel.Record, name, value string) {
+	removeHeaders(r, name)
+	addHeader(r, name, []byte(value))
+	for i := range r.Headers {
+		if h := &r.Headers[i]; h.Key == kernel.HeaderTable {
+			h.Value = fieldtable.WithText(h.Value, name, value)
+		}
 	}
 }
 

@@ -1,4 +1,5 @@
-// Package shovel moves messages from a source to a target. It runs shovels and topic routes.
+// Package shovel moves messages from a source to a target. It runs shovels and moves, and its
+// [Runner] also runs topic routes.
 //
 // A runner receives a batch, publishes it in order, and settles each message at the source once it
 // and all earlier ones have an outcome. A retry, a restart or a new leader therefore repeats a
@@ -10,9 +11,11 @@
 package shovel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,8 +30,8 @@ type Source interface {
 	// Receive waits for the next messages: at most MaxBatch, and about MaxBatchBytes. It returns
 	// io.EOF if there will be no more, and ctx's error, without a loss, if ctx ends first.
 	Receive(ctx context.Context) ([]*Message, error)
-	// Settle acknowledges the oldest unsettled messages. Their Err is nil, unless the source is
-	// one within the cluster that handles refusals itself.
+	// Settle acknowledges the oldest unsettled messages. The Err of each is nil, or a refusal
+	// that the Task has accepted.
 	Settle(ctx context.Context, batch []*Message) error
 	// Lag returns the number of messages that are not settled, or -1 if that is unknown.
 	Lag(ctx context.Context) (int64, error)
@@ -49,6 +52,14 @@ type Queue interface {
 	Source
 	// Alone reports whether it had none when the source subscribed.
 	Alone() bool
+}
+
+// Limited is a Source that takes messages from a queue ahead of Receive.
+type Limited interface {
+	Source
+	// Limit lets the source hold up to n unsettled messages from now on. It keeps those that it has.
+	// The source of a shovel for which Spec.Paced is true takes none before the first call.
+	Limit(ctx context.Context, n int) error
 }
 
 // Resume is what a shovel has stored about its source. It is zero at first.
@@ -94,25 +105,28 @@ const (
 
 var errNotSent = errors.New("the target did not confirm the message")
 
-// task is what differs between a shovel and a topic route. Only the runner's goroutine calls it.
-type task interface {
-	openSource(ctx context.Context) (Source, error)
-	openTarget(ctx context.Context) (Target, error)
-	// admit precedes each attempt. An error blocks the runner.
-	admit(ctx context.Context) error
-	// prepare is called once for each valid message.
-	prepare(m *Message)
-	// settled follows Source.Settle.
-	settled(ctx context.Context, source Source, batch []*Message) error
+// Task is what differs between a shovel and a topic route. Only the Runner's goroutine calls it.
+type Task interface {
+	OpenSource(ctx context.Context) (Source, error)
+	OpenTarget(ctx context.Context) (Target, error)
+	// Admit precedes each attempt. An error blocks the runner.
+	Admit(ctx context.Context) error
+	// Prepare is called once for each valid message.
+	Prepare(m *Message)
+	// Refuse gets the messages of an attempt whose Err is a refusal, before they are settled. With an
+	// error it returns how many at the front may be; the next one blocks the runner.
+	Refuse(ctx context.Context, refused []*Message) (int, error)
+	// Wait precedes each pause in which the runner holds a message that it could not move.
+	Wait(m *Message)
+	// Settled follows Source.Settle.
+	Settled(ctx context.Context, batch []*Message) error
 }
 
-// runner moves the messages of one task.
-type runner struct {
-	task       task
+// Runner moves the messages of one Task.
+type Runner struct {
+	task       Task
 	log        zerolog.Logger
 	maxBackoff time.Duration
-	// passRefused hands refused messages to Source.Settle. Without it they block the runner.
-	passRefused bool
 
 	target Target          // nil while it is closed
 	retry  *kernel.Backoff // nil while the last attempt succeeded
@@ -127,12 +141,17 @@ type runner struct {
 	lastError error
 }
 
-// run moves messages until ctx ends, or until the source does, which it reports.
-func (r *runner) run(ctx context.Context) (finished bool) {
+// NewRunner returns a runner whose longest pause between two attempts is maxBackoff; 0 means a second.
+func NewRunner(task Task, maxBackoff time.Duration, log zerolog.Logger) *Runner {
+	return &Runner{task: task, log: log, maxBackoff: cmp.Or(maxBackoff, defaultMaxBackoff)}
+}
+
+// Move moves messages until ctx ends, or until the source does, which it reports.
+func (r *Runner) Move(ctx context.Context) (finished bool) {
 	grace, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopWait, cancel) })()
-	defer r.closeTarget()
+	defer r.CloseTarget()
 	r.window = MaxBatch
 	for ctx.Err() == nil {
 		err := r.consume(ctx, grace)
@@ -146,11 +165,11 @@ func (r *runner) run(ctx context.Context) (finished bool) {
 
 // consume opens the source and forwards its messages until it fails. The target comes first,
 // because a source counts the deliveries that it has to repeat.
-func (r *runner) consume(ctx, grace context.Context) error {
+func (r *Runner) consume(ctx, grace context.Context) error {
 	if err := r.ready(ctx); err != nil {
 		return err
 	}
-	source, err := r.task.openSource(ctx)
+	source, err := r.task.OpenSource(ctx)
 	if err != nil {
 		return err
 	}
@@ -164,7 +183,7 @@ func (r *runner) consume(ctx, grace context.Context) error {
 		}
 		for _, m := range batch {
 			if !m.Omit && m.Invalid == nil {
-				r.task.prepare(m)
+				r.task.Prepare(m)
 			}
 		}
 		if err := r.forward(ctx, grace, source, batch); err != nil {
@@ -175,7 +194,7 @@ func (r *runner) consume(ctx, grace context.Context) error {
 
 // forward publishes and settles a batch. It retries the target for as long as it takes, and
 // returns an error only if the source fails or ctx ends.
-func (r *runner) forward(ctx, grace context.Context, source Source, batch []*Message) error {
+func (r *Runner) forward(ctx, grace context.Context, source Source, batch []*Message) error {
 	for len(batch) > 0 && ctx.Err() == nil {
 		n, failure, err := r.step(ctx, grace, source, batch[:min(len(batch), r.window)])
 		if err != nil {
@@ -187,10 +206,11 @@ func (r *runner) forward(ctx, grace context.Context, source Source, batch []*Mes
 			r.window = 1
 		}
 		if n == 0 {
+			r.task.Wait(batch[0])
 			r.pause(ctx, failure)
 			continue
 		}
-		if err := r.task.settled(grace, source, batch[:n]); err != nil {
+		if err := r.task.Settled(grace, batch[:n]); err != nil {
 			return err
 		}
 		batch = batch[n:]
@@ -201,7 +221,7 @@ func (r *runner) forward(ctx, grace context.Context, source Source, batch []*Mes
 
 // step makes one attempt and settles the first n messages. failure is that of the attempt, and err
 // that of the source.
-func (r *runner) step(ctx, grace context.Context, source Source, batch []*Message) (n int, failure, err error) {
+func (r *Runner) step(ctx, grace context.Context, source Source, batch []*Message) (n int, failure, err error) {
 	if shared, ok := source.(sharedSource); ok {
 		release, err := shared.claim(ctx, batch)
 		if err != nil {
@@ -218,23 +238,18 @@ func (r *runner) step(ctx, grace context.Context, source Source, batch []*Messag
 
 // attempt sends messages once. It returns how many at the front may be settled, and why the next
 // one may not.
-func (r *runner) attempt(ctx, grace context.Context, batch []*Message) (int, error) {
+func (r *Runner) attempt(ctx, grace context.Context, batch []*Message) (int, error) {
 	if err := r.ready(ctx); err != nil {
 		return 0, err
 	}
 	send := make([]*Message, 0, len(batch))
-	for i, m := range batch {
-		m.Err = nil
-		if m.Omit {
-			continue
-		}
-		if m.Invalid != nil {
+	for _, m := range batch {
+		switch {
+		case m.Omit, m.stored:
+			m.Err = nil
+		case m.Invalid != nil:
 			m.Err = Refusal(m.Invalid)
-			if !r.passRefused {
-				batch = batch[:i+1]
-				break
-			}
-		} else {
+		default:
 			m.Err = errNotSent
 			send = append(send, m)
 		}
@@ -244,40 +259,65 @@ func (r *runner) attempt(ctx, grace context.Context, batch []*Message) (int, err
 		broken = r.target.Send(grace, send)
 	}
 	if broken != nil {
-		r.closeTarget()
+		r.CloseTarget()
 	}
-	for i, m := range batch {
-		switch {
-		case m.Err == nil, r.passRefused && isRefusal(m.Err):
-		case m.Err == errNotSent && broken != nil:
-			return i, broken
-		default:
-			return i, m.Err
+	n, failure := len(batch), error(nil)
+	if i := slices.IndexFunc(batch, func(m *Message) bool { return m.Err != nil && !isRefusal(m.Err) }); i >= 0 {
+		n, failure = i, batch[i].Err
+	}
+	if failure == errNotSent && broken != nil {
+		failure = broken
+	}
+	if passed, err := r.refuse(grace, batch[:n]); err != nil {
+		return passed, err
+	}
+	return n, failure
+}
+
+// refuse passes the refused messages of a batch to the task. With an error it returns how many
+// messages of the batch may be settled.
+func (r *Runner) refuse(ctx context.Context, batch []*Message) (int, error) {
+	var refused []*Message
+	for _, m := range batch {
+		if m.Err != nil {
+			refused = append(refused, m)
 		}
 	}
-	return len(batch), nil
+	if len(refused) == 0 {
+		return len(batch), nil
+	}
+	accepted, err := r.task.Refuse(ctx, refused)
+	if err == nil {
+		return len(batch), nil
+	}
+	n := slices.Index(batch, refused[accepted])
+	for _, m := range batch[n:] {
+		m.stored = m.Err == nil
+	}
+	return n, err
 }
 
 // ready returns nil if the runner may publish and its target is open.
-func (r *runner) ready(ctx context.Context) error {
-	if err := r.task.admit(ctx); err != nil || r.target != nil {
+func (r *Runner) ready(ctx context.Context) error {
+	if err := r.task.Admit(ctx); err != nil || r.target != nil {
 		return err
 	}
-	target, err := r.task.openTarget(ctx)
+	target, err := r.task.OpenTarget(ctx)
 	if err == nil {
 		r.target = target
 	}
 	return err
 }
 
-func (r *runner) closeTarget() {
+// CloseTarget makes the next attempt open the target again. Only the Task may call it.
+func (r *Runner) CloseTarget() {
 	if r.target != nil {
 		r.target.Close()
 		r.target = nil
 	}
 }
 
-func (r *runner) setSource(source Source) {
+func (r *Runner) setSource(source Source) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.source = source
@@ -287,10 +327,15 @@ func (r *runner) setSource(source Source) {
 }
 
 // pause reports a failure and waits before the next attempt.
-func (r *runner) pause(ctx context.Context, failure error) {
+func (r *Runner) pause(ctx context.Context, failure error) {
 	if ctx.Err() != nil {
 		return
 	}
+	kernel.Sleep(ctx, r.block(failure))
+}
+
+// block reports a failure, logs it once it has lasted, and returns the pause that is due.
+func (r *Runner) block(failure error) time.Duration {
 	r.mu.Lock()
 	r.blocked, r.lastError = failure, failure
 	r.mu.Unlock()
@@ -302,11 +347,11 @@ func (r *runner) pause(ctx context.Context, failure error) {
 		r.logged = true
 		r.log.Warn().Err(failure).Msg("failed to move messages; they wait at the source, and the attempt is repeated")
 	}
-	kernel.Sleep(ctx, pause)
+	return pause
 }
 
 // resume ends a series of failures.
-func (r *runner) resume() {
+func (r *Runner) resume() {
 	if r.retry == nil {
 		return
 	}
@@ -316,8 +361,15 @@ func (r *runner) resume() {
 	r.blocked = nil
 }
 
-// state returns the open source, the current failure and the latest one. Each may be nil.
-func (r *runner) state() (source Source, blocked, last error) {
+func (r *Runner) forgetFailure() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lastError = nil
+}
+
+// State returns the open source, the current failure and the latest one. Each may be nil. It is safe
+// for concurrent use.
+func (r *Runner) State() (source Source, blocked, last error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.source, r.blocked, r.lastError

@@ -109,14 +109,15 @@ func (s *scanSource) claim(ctx context.Context, batch []*Message) (func(), error
 	return release, nil
 }
 
-// omitTaken sets Omit in the messages that are settled or that a consumer holds.
+// omitTaken sets Omit in the messages that are settled, that a consumer holds, or that have expired
+// and wait to reach the head of the queue.
 func (s *scanSource) omitTaken(batch []*Message) error {
 	available, err := s.leader.Store().Available(s.id, recordIDs(batch))
 	if err != nil {
 		return err
 	}
 	for i, m := range batch {
-		m.Omit = m.Omit || !available[i]
+		m.Omit = m.Omit || !available[i] || hasExpired(cmp.Or(m.received, m.View))
 	}
 	return nil
 }

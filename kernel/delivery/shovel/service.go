@@ -42,36 +42,42 @@ type Config struct {
 	Topology   *topology.Service
 	Publish    *publish.Service
 	Quotas     *quota.Service
-	Remote     Dialer // nil leaves only topic routes
+	Remote     Dialer // nil turns shovels off
 	ClusterID  func() string
 	Discards   *kernel.Discards
 	Logger     zerolog.Logger
 }
 
-// Service defines shovels, and runs the shovels and topic routes of the data groups that this node
-// leads. It is safe for concurrent use.
+// Service defines shovels, and runs those of the data groups that this node leads.
+// It is safe for concurrent use.
 type Service struct {
 	cfg     Config
 	unwatch func()
-	workers *leader.Supervisor[workerKey] // each a *routeTask or a *shovelTask
+	workers *leader.Supervisor[workerKey] // each a *shovelTask or a *binder
 	sweeper *leader.Sweeper
 
 	decoded sync.Map // catalog key to decoded
 	moves   queueLocks
+	uses    queueUses
 
-	moved, refused, looped atomic.Uint64
+	outcomes [numOutcomes]atomic.Uint64
 }
 
-// workerKey names a topic route by tenant and name, or a shovel by its ID.
-type workerKey struct{ tenant, route, shovel string }
+// workerKey names a worker by the ID of its shovel.
+type workerKey struct {
+	shovel string
+	binder bool
+}
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg}
+	s := &Service{cfg: cfg, uses: queueUses{byShovel: map[string][]queueUse{}, counts: map[queueUse]int{}}}
 	leader.NewTerms(cfg.Host, leader.TermConfig[*server]{InMemory: true, Open: s.serve})
 	s.workers = leader.NewSupervisor(cfg.Host, s.plan)
 	s.sweeper = leader.NewSweeper(cfg.Host, "the progress records of deleted shovels", sweepPause, s.sweepProgress)
 	s.unwatch = cfg.View.Watch(s.watch)
+	s.uses.load(cfg.View)
+	cfg.Host.OnUse(s.uses.of)
 	return s
 }
 
@@ -87,6 +93,7 @@ func (s *Service) Close() {
 func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if changes == nil {
 		s.decoded.Clear()
+		s.uses.load(s.cfg.View)
 		s.workers.Wake()
 	}
 	for _, op := range changes {
@@ -96,8 +103,17 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 				continue
 			}
 			s.decoded.Delete(op.Key)
+			s.uses.put(op.Key, op.Value)
 			s.sweeper.Wake()
-		case catalog.PutShareGroup, catalog.DropShareGroup:
+		case catalog.PutBinding:
+			if !strings.HasPrefix(op.Binding.Queue, ownPrefix) {
+				continue
+			}
+		case catalog.DropBinding:
+			if !strings.HasPrefix(op.Binding.Queue, ownPrefix) {
+				continue
+			}
+		case catalog.PutShareGroup, catalog.DropShareGroup, catalog.PutExchange:
 		default:
 			continue
 		}
@@ -112,27 +128,25 @@ func (s *Service) serve(ctx context.Context, l *leader.Leader) *server {
 	return v
 }
 
-// plan asks for a worker for each topic route and for each shovel that has not ended.
+// plan asks for a worker for each shovel that has not ended, and for each whose bindings are wrong.
 func (s *Service) plan(add func(leader.Job[workerKey])) {
-	for _, t := range s.cfg.View.Tenants() {
-		t.Routes().Each(func(g *catalog.ShareGroup) {
-			topic, ok := t.Table().TopicByID(g.Topic)
-			if !ok {
-				return
-			}
-			add(leader.Job[workerKey]{
-				Key: workerKey{tenant: t.Name(), route: g.Route.Name}, At: topic.Location, Version: g.Created,
-				New: func(l *leader.Leader) leader.Worker { return newRouteTask(s, t, l, g) },
-			})
-		})
-	}
 	state := s.cfg.View.State()
 	for _, spec := range s.specs(state, topology.ShovelPrefix) {
-		if spec.Stopped || spec.Result != nil || s.cfg.Remote == nil {
+		if spec.Result != nil || s.cfg.Remote == nil {
+			continue
+		}
+		at := locate(state, spec)
+		if s.mustRebind(state, spec) {
+			add(leader.Job[workerKey]{
+				Key: workerKey{shovel: spec.ID, binder: true}, At: at, Version: spec,
+				New: func(*leader.Leader) leader.Worker { return &binder{s, spec} },
+			})
+		}
+		if spec.Stopped {
 			continue
 		}
 		add(leader.Job[workerKey]{
-			Key: workerKey{shovel: spec.ID}, At: locate(state, spec), Version: spec,
+			Key: workerKey{shovel: spec.ID}, At: at, Version: spec,
 			New: func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },
 		})
 	}
@@ -164,12 +178,4 @@ func (s *Service) sweepProgress(ctx context.Context, l *leader.Leader) error {
 	}
 	keepUsed()
 	return l.DeleteKeys(ctx, []byte(progressPrefix), func(key, _ []byte) bool { return unused[string(key)] })
-}
-
-// RouteStatus returns the progress of a topic route. It is zero unless this node runs the route.
-func (s *Service) RouteStatus(tenant, name string) RouteStatus {
-	if task, ok := s.workers.Worker(workerKey{tenant: tenant, route: name}).(*routeTask); ok {
-		return task.status()
-	}
-	return RouteStatus{}
 }

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
 
+	"github.com/rs/zerolog"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -26,13 +28,16 @@ const saveInterval = time.Second
 
 // shovelTask runs one definition of a shovel.
 type shovelTask struct {
-	runner
-	s      *Service
-	spec   *Spec
-	leader *leader.Leader
+	*Runner
+	s          *Service
+	definition *Spec
+	spec       *Spec // definition.current()
+	leader     *leader.Leader
+	refusals   zerolog.Logger // rate-limited
 
-	sourceBroker, targetBroker string // see brokerOf
-	position                   Log    // the open source, if it is a log
+	sourceBroker, targetBroker string       // see brokerOf
+	position                   Log          // the open source, if it is a log
+	paced                      *pacedSource // the open source, if it is paced
 	saved                      time.Time
 
 	progressMu sync.Mutex
@@ -40,13 +45,14 @@ type shovelTask struct {
 }
 
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
-	t := &shovelTask{s: s, spec: spec, leader: l}
-	t.runner = runner{
-		task: t, maxBackoff: cmp.Or(spec.MaxBackoff, defaultMaxBackoff), passRefused: spec.IsMove(),
-		log: s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger(),
-	}
+	log := s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger()
+	t := &shovelTask{s: s, definition: spec, spec: spec.current(), leader: l, refusals: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
+	t.Runner = NewRunner(t, spec.MaxBackoff, log)
 	return t
 }
+
+// readsFormer reports whether the task empties the queue of a former source.
+func (t *shovelTask) readsFormer() bool { return t.spec != t.definition }
 
 // Run implements leader.Worker.
 func (t *shovelTask) Run(ctx context.Context) {
@@ -56,19 +62,26 @@ func (t *shovelTask) Run(ctx context.Context) {
 
 // runToEnd runs the shovel until ctx ends or its result is in the catalog.
 func (t *shovelTask) runToEnd(ctx context.Context) {
-	finished := t.run(ctx)
+	finished := t.Move(ctx)
 	if t.progress == nil {
 		return
 	}
 	last, cancel := context.WithTimeout(t.leader.Context(), stopWait)
 	defer cancel()
 	_ = t.save(last) // it adds only counts, and fails if the term has ended
+	for finished && t.readsFormer() && ctx.Err() == nil {
+		err := t.s.forgetFormer(context.WithoutCancel(ctx), t.definition)
+		if err == nil {
+			return
+		}
+		t.pause(ctx, err)
+	}
 	for finished && ctx.Err() == nil {
 		result := statusOf(counts(t.progress))
 		result.State, result.Lag = Finished, 0
 		err := t.s.finish(context.WithoutCancel(ctx), t.spec, result)
 		if err == nil {
-			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).Msg("shovel has finished")
+			t.log.Info().Uint64("moved", result.Moved).Uint64("refused", result.Refused).Uint64("dead_lettered", result.DeadLettered).Msg("shovel has finished")
 			return
 		}
 		t.pause(ctx, err)
@@ -77,7 +90,8 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 
 var errNotLeader = errors.New("this node is no longer certain to be the leader")
 
-func (t *shovelTask) admit(ctx context.Context) error {
+// Admit implements Task.
+func (t *shovelTask) Admit(ctx context.Context) error {
 	if err := t.s.cfg.Publish.AwaitLease(ctx); err != nil {
 		return err
 	}
@@ -115,7 +129,8 @@ func dial[T any](e *Endpoint, open func(uri string) (T, error)) (opened T, err e
 	return opened, err
 }
 
-func (t *shovelTask) openTarget(ctx context.Context) (target Target, err error) {
+// OpenTarget implements Task.
+func (t *shovelTask) OpenTarget(ctx context.Context) (target Target, err error) {
 	e := &t.spec.Target
 	if e.Remote() {
 		target, err = dial(e, func(uri string) (Target, error) { return t.s.cfg.Remote.OpenTarget(ctx, t.spec, uri) })
@@ -129,8 +144,12 @@ func (t *shovelTask) openTarget(ctx context.Context) (target Target, err error) 
 	return target, nil
 }
 
-func (t *shovelTask) openSource(ctx context.Context) (source Source, err error) {
+// OpenSource implements Task.
+func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) {
 	e := &t.spec.Source
+	if _, g := findSource(t.s.cfg.View.State(), t.spec); g == nil && t.readsFormer() {
+		return nil, io.EOF
+	}
 	if e.Remote() {
 		source, err = dial(e, func(uri string) (Source, error) {
 			return t.s.cfg.Remote.OpenSource(ctx, t.spec, uri, Resume{Position: t.progress.Next, Alone: t.progress.Alone})
@@ -150,18 +169,46 @@ func (t *shovelTask) openSource(ctx context.Context) (source Source, err error) 
 	}
 	t.sourceBroker = t.s.brokerOf(e, source)
 	t.position, _ = source.(Log)
+	limited, err := t.limitSource(ctx, source)
+	if err != nil {
+		source.Close()
+		return nil, fmt.Errorf("source: %w", err)
+	}
+	return limited, nil
+}
+
+// limitSource adds to an open source when it pauses and when it ends.
+func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, error) {
+	t.paced = nil
+	if limited, ok := source.(Limited); ok && t.spec.Paced() {
+		t.paced = newPacedSource(ctx, t, limited)
+		if _, err := t.paced.adjust(); err != nil {
+			return nil, err
+		}
+		source = t.paced
+	}
+	if t.readsFormer() { // what arrives from now on was published after the edit
+		n, err := source.Lag(ctx)
+		return &boundedSource{Source: source, remaining: n, whenEmpty: true}, err
+	}
 	if t.spec.Until == Never || t.spec.IsMove() {
 		return source, nil
 	}
 	if t.progress.Remaining == nil {
 		n, err := t.bound(ctx, source)
 		if err != nil {
-			source.Close()
-			return nil, fmt.Errorf("source: %w", err)
+			return nil, err
 		}
 		t.update(func() { t.progress.Remaining = &n })
 	}
 	return &boundedSource{Source: source, remaining: *t.progress.Remaining, whenEmpty: t.spec.Until != Counted}, nil
+}
+
+// Wait implements Task.
+func (t *shovelTask) Wait(m *Message) {
+	if t.paced != nil {
+		t.paced.wait(m)
+	}
 }
 
 // bound returns the most messages that a shovel moves before it finishes.
@@ -176,8 +223,10 @@ func (t *shovelTask) bound(ctx context.Context, source Source) (int64, error) {
 }
 
 func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
-	if err := t.s.declareSource(ctx, t.spec); err != nil {
-		return nil, err
+	if !t.readsFormer() {
+		if err := t.s.declareSource(ctx, t.spec); err != nil {
+			return nil, err
+		}
 	}
 	if err := t.s.authorizeSource(t.spec); err != nil {
 		return nil, err
@@ -188,7 +237,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 		return nil, errors.New("the queue has changed, and the shovel follows it to its leader")
 	}
 	if !t.spec.IsMove() {
-		return joinGroup(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
+		return JoinGroup(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
 	}
 	id, err := t.leader.ShareGroup(g.Topic, g.Address.Group)
 	if err != nil {
@@ -210,9 +259,10 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	return scan, nil
 }
 
-// prepare chooses the destination of a message, and adds the shovel's headers.
-func (t *shovelTask) prepare(m *Message) {
+// Prepare implements Task. It chooses the destination of a message, and adds the shovel's headers.
+func (t *shovelTask) Prepare(m *Message) {
 	spec, from := t.spec, m.address()
+	m.received = m.View
 	m.Invalid = t.setDestination(m, from)
 	if m.Invalid == nil && (spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil) {
 		m.Invalid = annotate(spec, t.s.cfg.ClusterID(), m)
@@ -280,32 +330,49 @@ func (s *Service) lastDeath(v *kernel.View) (kernel.Death, bool) {
 	return deaths[0], true
 }
 
-func (t *shovelTask) settled(ctx context.Context, _ Source, batch []*Message) error {
-	var moved, refused, looped uint64
+// Settled implements Task.
+func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
+	var n [numOutcomes]uint64
 	var refusal []byte
 	for _, m := range batch {
 		switch {
-		case m.Err != nil:
-			refused++
-			refusal = fmt.Appendf(refusal[:0], "partition %d, offset %d: %v", m.Partition, m.Offset, m.Err)
 		case m.looped:
-			looped++
-		case !m.Omit:
-			moved++
+			n[outcomeLooped]++
+		case m.Omit:
+		case m.Err == nil:
+			n[outcomeMoved]++
+		case t.spec.discards(m):
+			n[outcomeUnroutable]++
+			t.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.spec.Tenant, Client: ownPrefix + t.spec.Name, Exchange: m.Exchange})
+		case t.spec.IsMove():
+			n[outcomeRefused]++
+			refusal = fmt.Appendf(refusal[:0], "partition %d, offset %d: %v", m.Partition, m.Offset, m.Err)
+		default:
+			n[outcomeDeadLettered]++
+			refusal = append(refusal[:0], m.Err.Error()...)
 		}
 	}
-	t.s.moved.Add(moved)
-	t.s.refused.Add(refused)
-	t.s.looped.Add(looped)
+	for outcome := range n {
+		t.s.outcomes[outcome].Add(n[outcome])
+	}
+	if n[outcomeDeadLettered] > 0 {
+		_, queue := t.spec.DeadLetters()
+		t.refusals.Warn().Bytes(zerolog.ErrorFieldName, refusal).Str("queue", queue).Msg("failed to deliver a message; it is in the shovel's dead-letter queue")
+	}
+	if refusal != nil {
+		t.forgetFailure() // the status shows the refusal, which is later
+	}
 	p := t.progress
 	t.update(func() {
-		p.Moved += moved
-		p.Refused += refused
-		p.Looped += looped
+		p.Moved += n[outcomeMoved]
+		p.Refused += n[outcomeRefused]
+		p.Looped += n[outcomeLooped]
+		p.Unroutable += n[outcomeUnroutable]
+		p.DeadLettered += n[outcomeDeadLettered]
 		if refusal != nil {
 			p.LastRefusal = refusal
 		}
-		if p.Remaining != nil {
+		if p.Remaining != nil && !t.readsFormer() {
 			*p.Remaining -= int64(len(batch))
 		}
 		if t.position != nil {

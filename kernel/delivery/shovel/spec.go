@@ -31,6 +31,8 @@ type Endpoint struct {
 	// passwords; see Redact. Without any, the endpoint is in Tenant of this cluster.
 	URIs   []string `json:"uris,omitempty"`
 	Tenant string   `json:"tenant,omitempty"`
+	// LocalURIs are those that were given for an endpoint in this cluster. They are only read back.
+	LocalURIs []string `json:"local_uris,omitempty"`
 
 	// An AMQP source has a Queue, or an Exchange and a binding Key. An AMQP target has a Queue,
 	// or an Exchange and a routing Key, each of which defaults to that of the message.
@@ -48,10 +50,20 @@ type Endpoint struct {
 	// ConsumerArguments are those of a remote AMQP source. Stream says that they have x-stream-offset.
 	ConsumerArguments json.RawMessage `json:"consumer_arguments,omitempty"`
 	Stream            bool            `json:"stream,omitempty"`
+	// Poll reads a remote AMQP queue with basic.get. An auto-delete queue then survives the shovel.
+	Poll bool `json:"poll,omitempty"`
 }
 
 // Remote reports whether the endpoint is at another broker.
 func (e *Endpoint) Remote() bool { return len(e.URIs) > 0 }
+
+// queueName returns the queue that a target names, also as a key of the default exchange, or "".
+func (e *Endpoint) queueName() string {
+	if e.Exchange != nil && *e.Exchange == kernel.ExchangeDefault {
+		return orElse(e.Key, "")
+	}
+	return e.Queue
+}
 
 // Until is when a shovel finishes.
 type Until string
@@ -90,6 +102,8 @@ type Spec struct {
 	KeepAddress bool `json:"keep_address,omitempty"`
 	// WaitForRoom waits instead of making such a queue drop its oldest messages.
 	WaitForRoom bool `json:"wait_for_room,omitempty"`
+	// DeadLetterQueue replaces the default name; see DeadLetters.
+	DeadLetterQueue string `json:"dead_letter_queue,omitempty"`
 	// PreventLoops records the path of each message in HeaderPath.
 	PreventLoops bool `json:"prevent_loops,omitempty"`
 	// These are RabbitMQ's dest-add-forward-headers, dest-add-timestamp-header and
@@ -111,6 +125,13 @@ type Spec struct {
 	ID      string    `json:"id"`
 	Created time.Time `json:"created"`
 	Result  *Status   `json:"result,omitempty"` // set once the shovel has finished
+	// Subscriber is the ID that the shovel had before its first edit; see SubscriberID.
+	Subscriber string `json:"subscriber,omitempty"`
+	// Former are earlier sources in this cluster, oldest first, whose queues the shovel empties
+	// before it reads Source.
+	Former []Endpoint `json:"former,omitempty"`
+	// Cancelled are earlier subscriptions at other brokers, which a remote source must remove.
+	Cancelled []Subscription `json:"cancelled,omitempty"`
 }
 
 const (
@@ -129,6 +150,12 @@ func (s *Spec) IsMove() bool { return !s.Source.Remote() && s.Until == QueueLeng
 
 // Consumes reports whether settling removes a message from a queue. All other sources are copied.
 func (s *Spec) Consumes() bool { return s.Source.Queue != "" && !s.Source.Stream }
+
+// Paced reports whether the shovel takes only as many messages from its source as its target has room for.
+func (s *Spec) Paced() bool { return s.Consumes() && !s.IsMove() && !s.Target.Remote() }
+
+// SubscriberID names the shovel's queue or session at another broker. Edits do not change it.
+func (s *Spec) SubscriberID() string { return cmp.Or(s.Subscriber, s.ID) }
 
 // PrefetchCount returns Prefetch, or its default, within MaxBatch.
 func (s *Spec) PrefetchCount() int { return min(cmp.Or(s.Prefetch, defaultPrefetch), MaxBatch) }
@@ -185,6 +212,10 @@ func (s *Spec) checkOptions() error {
 		return errors.New("dead letters return only to queues of this cluster")
 	case s.Prefetch < 0 || s.MaxBackoff < 0 || s.Count < 0:
 		return errors.New("counts and delays must not be negative")
+	case s.DeadLetterQueue != "" && (kernel.CheckName("queue", s.DeadLetterQueue) != nil || kernel.IsShare(s.DeadLetterQueue)):
+		return errors.New("the name of the dead-letter queue is invalid")
+	case s.DeadLetterQueue != "" && !s.Source.Remote() && slices.Contains([]string{s.Source.Queue, s.Source.Topic, ownName(s)}, s.DeadLetterQueue):
+		return errors.New("the source and the dead-letter queue are the same")
 	case s.Filter != nil:
 		_, err := predicate.Compile(*s.Filter)
 		return err

@@ -34,9 +34,26 @@ type Status struct {
 	Refused uint64 `json:"refused"` // messages that a move has left at the source
 	Looped  uint64 `json:"looped"`  // copies that were not made because they came from the target
 	Lag     int64  `json:"lag"`     // messages that wait at the source, or -1 if that is unknown
+	// Unroutable counts the copies that the target exchange did not route, and DeadLettered the
+	// messages that went to the dead-letter queue.
+	Unroutable   uint64 `json:"unroutable"`
+	DeadLettered uint64 `json:"dead_lettered"`
 	// LastError is the latest failure in this term, or why the latest message was refused.
 	LastError string `json:"last_error,omitempty"`
 }
+
+// The outcomes of a message at a shovel.
+const (
+	outcomeMoved = iota
+	outcomeRefused
+	outcomeLooped
+	outcomeUnroutable
+	outcomeDeadLettered
+	numOutcomes
+)
+
+// outcomeLabels are their values in metrics.
+var outcomeLabels = [numOutcomes]string{"moved", "refused", "looped", "unroutable", "dead_lettered"}
 
 const (
 	// describeTimeout limits the wait for a leader, and lagTimeout its wait for remote sources.
@@ -49,12 +66,14 @@ const (
 func counts(p *shovelpb.Progress) *shovelpb.Status {
 	return &shovelpb.Status{
 		State: string(Starting), Lag: -1, Moved: p.GetMoved(), Refused: p.GetRefused(), Looped: p.GetLooped(), LastError: p.GetLastRefusal(),
+		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(),
 	}
 }
 
 func statusOf(m *shovelpb.Status) Status {
 	return Status{
 		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
+		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered,
 	}
 }
 
@@ -107,7 +126,7 @@ func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
 
 // status returns the status of a running shovel.
 func (t *shovelTask) status(ctx context.Context) *shovelpb.Status {
-	source, blocked, last := t.state()
+	source, _, last := t.State()
 	lag := int64(-1)
 	if source != nil {
 		if n, err := source.Lag(ctx); err == nil {
@@ -121,12 +140,20 @@ func (t *shovelTask) status(ctx context.Context) *shovelpb.Status {
 	if last != nil {
 		status.LastError = []byte(last.Error())
 	}
-	if blocked != nil {
+	if blocked := t.fault(); blocked != nil {
 		status.State, status.Reason = string(Blocked), []byte(blocked.Error())
 	} else if source != nil {
 		status.State = string(Running)
 	}
 	return status
+}
+
+// fault returns why a running shovel is blocked, or nil.
+func (t *shovelTask) fault() error {
+	if _, blocked, _ := t.State(); blocked != nil {
+		return blocked
+	}
+	return t.s.bindingFault(t.definition)
 }
 
 // server implements shovelpb.ShovelsServer for one term.
@@ -189,8 +216,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
 	s := c.s
-	for outcome, n := range map[string]uint64{"moved": s.moved.Load(), "refused": s.refused.Load(), "looped": s.looped.Load()} {
-		ch <- prometheus.MustNewConstMetric(descMessages, prometheus.CounterValue, float64(n), outcome)
+	for outcome, label := range outcomeLabels {
+		ch <- prometheus.MustNewConstMetric(descMessages, prometheus.CounterValue, float64(s.outcomes[outcome].Load()), label)
 	}
 	states := map[State]int{Running: 0, Blocked: 0}
 	for _, w := range s.workers.Workers() {
@@ -198,7 +225,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		if !ok {
 			continue
 		}
-		if _, blocked, _ := task.state(); blocked != nil {
+		if task.fault() != nil {
 			states[Blocked]++
 		} else {
 			states[Running]++

@@ -120,6 +120,8 @@ type Status struct {
 	Moved         uint64                 `protobuf:"varint,5,opt,name=moved,proto3" json:"moved,omitempty"`
 	Refused       uint64                 `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`
 	Looped        uint64                 `protobuf:"varint,7,opt,name=looped,proto3" json:"looped,omitempty"`
+	Unroutable    uint64                 `protobuf:"varint,8,opt,name=unroutable,proto3" json:"unroutable,omitempty"`
+	DeadLettered  uint64                 `protobuf:"varint,9,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -199,6 +201,20 @@ func (x *Status) GetRefused() uint64 {
 func (x *Status) GetLooped() uint64 {
 	if x != nil {
 		return x.Looped
+	}
+	return 0
+}
+
+func (x *Status) GetUnroutable() uint64 {
+	if x != nil {
+		return x.Unroutable
+	}
+	return 0
+}
+
+func (x *Status) GetDeadLettered() uint64 {
+	if x != nil {
+		return x.DeadLettered
 	}
 	return 0
 }
@@ -318,6 +334,9 @@ type Progress struct {
 	Remaining     *int64                 `protobuf:"varint,6,opt,name=remaining,proto3,oneof" json:"remaining,omitempty"`                                                            // messages until a counted shovel ends
 	LastRefusal   []byte                 `protobuf:"bytes,7,opt,name=last_refusal,json=lastRefusal,proto3" json:"last_refusal,omitempty"`
 	Alone         bool                   `protobuf:"varint,8,opt,name=alone,proto3" json:"alone,omitempty"` // the remote queue had no other consumer when the shovel last subscribed
+	Unroutable    uint64                 `protobuf:"varint,9,opt,name=unroutable,proto3" json:"unroutable,omitempty"`
+	DeadLettered  uint64                 `protobuf:"varint,10,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
+	Sample        *Sample                `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -408,6 +427,104 @@ func (x *Progress) GetAlone() bool {
 	return false
 }
 
+func (x *Progress) GetUnroutable() uint64 {
+	if x != nil {
+		return x.Unroutable
+	}
+	return 0
+}
+
+func (x *Progress) GetDeadLettered() uint64 {
+	if x != nil {
+		return x.DeadLettered
+	}
+	return 0
+}
+
+func (x *Progress) GetSample() *Sample {
+	if x != nil {
+		return x.Sample
+	}
+	return nil
+}
+
+// Sample is what a shovel expects of its next message, to tell how many fit into its target.
+type Sample struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Size          int64                  `protobuf:"varint,1,opt,name=size,proto3" json:"size,omitempty"`       // of the payload; 0 if it is unknown
+	Refused       bool                   `protobuf:"varint,2,opt,name=refused,proto3" json:"refused,omitempty"` // a message has had to wait, and exchange and key are the destination of the latest
+	Exchange      []byte                 `protobuf:"bytes,3,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	Key           []byte                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
+	Waiting       bool                   `protobuf:"varint,5,opt,name=waiting,proto3" json:"waiting,omitempty"` // that message is still the next one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Sample) Reset() {
+	*x = Sample{}
+	mi := &file_kernel_delivery_shovel_shovelpb_shovel_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Sample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Sample) ProtoMessage() {}
+
+func (x *Sample) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_delivery_shovel_shovelpb_shovel_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Sample.ProtoReflect.Descriptor instead.
+func (*Sample) Descriptor() ([]byte, []int) {
+	return file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Sample) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *Sample) GetRefused() bool {
+	if x != nil {
+		return x.Refused
+	}
+	return false
+}
+
+func (x *Sample) GetExchange() []byte {
+	if x != nil {
+		return x.Exchange
+	}
+	return nil
+}
+
+func (x *Sample) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Sample) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
 var File_kernel_delivery_shovel_shovelpb_shovel_proto protoreflect.FileDescriptor
 
 const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
@@ -416,7 +533,7 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x0fDescribeRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xaf\x01\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xf4\x01\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -425,13 +542,17 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x03lag\x18\x04 \x01(\x12R\x03lag\x12\x14\n" +
 	"\x05moved\x18\x05 \x01(\x04R\x05moved\x12\x18\n" +
 	"\arefused\x18\x06 \x01(\x04R\arefused\x12\x16\n" +
-	"\x06looped\x18\a \x01(\x04R\x06looped\"9\n" +
+	"\x06looped\x18\a \x01(\x04R\x06looped\x12\x1e\n" +
+	"\n" +
+	"unroutable\x18\b \x01(\x04R\n" +
+	"unroutable\x12#\n" +
+	"\rdead_lettered\x18\t \x01(\x04R\fdeadLettered\"9\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +
 	"\fRoomResponse\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x03R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\x9a\x03\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\x8f\x04\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\x04R\x05moved\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -440,7 +561,13 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x03end\x18\x05 \x03(\v2!.trivium.shovel.Progress.EndEntryR\x03end\x12!\n" +
 	"\tremaining\x18\x06 \x01(\x03H\x00R\tremaining\x88\x01\x01\x12!\n" +
 	"\flast_refusal\x18\a \x01(\fR\vlastRefusal\x12\x14\n" +
-	"\x05alone\x18\b \x01(\bR\x05alone\x1a7\n" +
+	"\x05alone\x18\b \x01(\bR\x05alone\x12\x1e\n" +
+	"\n" +
+	"unroutable\x18\t \x01(\x04R\n" +
+	"unroutable\x12#\n" +
+	"\rdead_lettered\x18\n" +
+	" \x01(\x04R\fdeadLettered\x12.\n" +
+	"\x06sample\x18\v \x01(\v2\x16.trivium.shovel.SampleR\x06sample\x1a7\n" +
 	"\tNextEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a6\n" +
@@ -448,7 +575,13 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\f\n" +
 	"\n" +
-	"_remaining2\x9b\x01\n" +
+	"_remaining\"~\n" +
+	"\x06Sample\x12\x12\n" +
+	"\x04size\x18\x01 \x01(\x03R\x04size\x12\x18\n" +
+	"\arefused\x18\x02 \x01(\bR\arefused\x12\x1a\n" +
+	"\bexchange\x18\x03 \x01(\fR\bexchange\x12\x10\n" +
+	"\x03key\x18\x04 \x01(\fR\x03key\x12\x18\n" +
+	"\awaiting\x18\x05 \x01(\bR\awaiting2\x9b\x01\n" +
 	"\aShovels\x12M\n" +
 	"\bDescribe\x12\x1f.trivium.shovel.DescribeRequest\x1a .trivium.shovel.DescribeResponse\x12A\n" +
 	"\x04Room\x12\x1b.trivium.shovel.RoomRequest\x1a\x1c.trivium.shovel.RoomResponseB?Z=github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpbb\x06proto3"
@@ -465,7 +598,7 @@ func file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDescGZIP() []byte {
 	return file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDescData
 }
 
-var file_kernel_delivery_shovel_shovelpb_shovel_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_kernel_delivery_shovel_shovelpb_shovel_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_kernel_delivery_shovel_shovelpb_shovel_proto_goTypes = []any{
 	(*DescribeRequest)(nil),  // 0: trivium.shovel.DescribeRequest
 	(*DescribeResponse)(nil), // 1: trivium.shovel.DescribeResponse
@@ -473,22 +606,24 @@ var file_kernel_delivery_shovel_shovelpb_shovel_proto_goTypes = []any{
 	(*RoomRequest)(nil),      // 3: trivium.shovel.RoomRequest
 	(*RoomResponse)(nil),     // 4: trivium.shovel.RoomResponse
 	(*Progress)(nil),         // 5: trivium.shovel.Progress
-	nil,                      // 6: trivium.shovel.Progress.NextEntry
-	nil,                      // 7: trivium.shovel.Progress.EndEntry
+	(*Sample)(nil),           // 6: trivium.shovel.Sample
+	nil,                      // 7: trivium.shovel.Progress.NextEntry
+	nil,                      // 8: trivium.shovel.Progress.EndEntry
 }
 var file_kernel_delivery_shovel_shovelpb_shovel_proto_depIdxs = []int32{
 	2, // 0: trivium.shovel.DescribeResponse.shovels:type_name -> trivium.shovel.Status
-	6, // 1: trivium.shovel.Progress.next:type_name -> trivium.shovel.Progress.NextEntry
-	7, // 2: trivium.shovel.Progress.end:type_name -> trivium.shovel.Progress.EndEntry
-	0, // 3: trivium.shovel.Shovels.Describe:input_type -> trivium.shovel.DescribeRequest
-	3, // 4: trivium.shovel.Shovels.Room:input_type -> trivium.shovel.RoomRequest
-	1, // 5: trivium.shovel.Shovels.Describe:output_type -> trivium.shovel.DescribeResponse
-	4, // 6: trivium.shovel.Shovels.Room:output_type -> trivium.shovel.RoomResponse
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	7, // 1: trivium.shovel.Progress.next:type_name -> trivium.shovel.Progress.NextEntry
+	8, // 2: trivium.shovel.Progress.end:type_name -> trivium.shovel.Progress.EndEntry
+	6, // 3: trivium.shovel.Progress.sample:type_name -> trivium.shovel.Sample
+	0, // 4: trivium.shovel.Shovels.Describe:input_type -> trivium.shovel.DescribeRequest
+	3, // 5: trivium.shovel.Shovels.Room:input_type -> trivium.shovel.RoomRequest
+	1, // 6: trivium.shovel.Shovels.Describe:output_type -> trivium.shovel.DescribeResponse
+	4, // 7: trivium.shovel.Shovels.Room:output_type -> trivium.shovel.RoomResponse
+	6, // [6:8] is the sub-list for method output_type
+	4, // [4:6] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_kernel_delivery_shovel_shovelpb_shovel_proto_init() }
@@ -503,7 +638,7 @@ func file_kernel_delivery_shovel_shovelpb_shovel_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc), len(file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

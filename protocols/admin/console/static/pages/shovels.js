@@ -97,11 +97,12 @@ function createShovel() {
       vhostField(),
       ...endpointFields("src", "Source"),
       ...endpointFields("dest", "Target"),
+      { name: "dead", label: "Dead-letter queue", help: "For messages that the target refuses for good. Leave empty for one with the shovel's name." },
       hasRole("administrator") && { name: "user", label: "Run as", help: "A local user. Leave empty to use your own." },
       { name: "more", label: "Other settings", type: "json", placeholder: '{"src-delete-after": "queue-length"}' },
     ],
     async submit(v) {
-      await request("PUT", path`parameters/shovel/${v.vhost}/${v.name}`, { body: { user: v.user, value: { ...endpointOf("src", v), ...endpointOf("dest", v), ...v.more } } });
+      await request("PUT", path`parameters/shovel/${v.vhost}/${v.name}`, { body: { user: v.user, value: { ...endpointOf("src", v), ...endpointOf("dest", v), ...(v.dead && { "dead-letter-queue": v.dead }), ...v.more } } });
       return `Created ${v.name}.`;
     },
   });
@@ -110,7 +111,7 @@ function createShovel() {
 function deleteShovel(s) {
   confirm({
     title: `Delete ${s.name}?`,
-    text: "Its position is lost. Messages that it has not moved stay in their queue or topic, but those that it has collected from an exchange or from MQTT are deleted.",
+    text: "Its position is lost. Messages that it has not moved stay in their queue or topic, but those that it has collected from an exchange or from MQTT are deleted. Its dead-letter queue stays unless it is empty.",
     action: "Delete",
     done: `Deleted ${s.name}.`,
     run: () => request("DELETE", statusUrl(s)),
@@ -143,6 +144,17 @@ function State({ shovel: s }) {
   return html`<${Badge} tone=${tones[s.state]}>${s.state}<//>${note && html`<div><${Muted}>${note}<//></div>`}`;
 }
 
+function DeadLetters({ shovel: s }) {
+  return html`<${Link} to=${["queues", s.dead_letter_vhost, s.dead_letter_queue]}>${plural(s.dead_lettered, "dead letter")}<//>`;
+}
+
+/** The messages that did not reach the target. */
+function Undelivered({ shovel: s }) {
+  return html`
+    ${s.dead_lettered > 0 && html`<div><${DeadLetters} shovel=${s} /></div>`}
+    ${s.unroutable > 0 && html`<div><${Muted}>${plural(s.unroutable, "unroutable message")}<//></div>`}`;
+}
+
 function Actions({ shovel: s }) {
   const own = s.user === session.get()?.name;
   if (!hasRole("administrator") && (s.remote || !(s.type === "dynamic" ? hasRole("policymaker") : own))) return null;
@@ -158,7 +170,7 @@ export function Shovels() {
     vhostColumn(),
     { title: "From", cell: (s) => html`<${Endpoint} shovel=${s} side="src" />` },
     { title: "To", cell: (s) => html`<${Endpoint} shovel=${s} side="dest" />` },
-    { title: "State", sort: "state", cell: (s) => html`<${State} shovel=${s} />` },
+    { title: "State", sort: "state", cell: (s) => html`<${State} shovel=${s} /><${Undelivered} shovel=${s} />` },
     numberColumn("Moved", "forwarded"),
     numberColumn("Lag", "lag"),
     { cell: (s) => html`<${Actions} shovel=${s} />` },

@@ -1,0 +1,105 @@
+package shovel
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// The queue through which a shovel reads an exchange has exactly one binding. That is lost with the
+// exchange, and is another after an edit. It is restored whether or not the shovel is stopped.
+
+// bindingChanges returns what the existing queues of a shovel lack, or nil, and the bindings that they
+// should not have.
+func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding, stale []catalog.Binding) {
+	for i, source := range spec.sources() {
+		e := &source.Source
+		if e.Exchange == nil || e.Remote() {
+			continue
+		}
+		name := ownName(source)
+		if _, g := findQueue(state, e.Tenant, name); g == nil {
+			continue
+		}
+		if i == 0 {
+			missing = &catalog.Binding{Tenant: e.Tenant, Binding: kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")}}
+		}
+		state.BindingsTo(e.Tenant, name, false, func(b *catalog.Binding) {
+			if i == 0 && b.Exchange == *e.Exchange && b.Key == orElse(e.Key, "") {
+				missing = nil
+			} else {
+				stale = append(stale, *b)
+			}
+		})
+	}
+	return missing, stale
+}
+
+func (s *Service) hasExchange(tenant, name string) bool {
+	t, ok := s.cfg.View.Tenant(tenant)
+	if ok {
+		_, _, ok = t.Table().Exchange(name)
+	}
+	return ok
+}
+
+// mustRebind reports whether rebind has work.
+func (s *Service) mustRebind(state *catalog.State, spec *Spec) bool {
+	missing, stale := bindingChanges(state, spec)
+	return len(stale) > 0 || missing != nil && s.hasExchange(missing.Tenant, missing.Exchange)
+}
+
+// rebind corrects the bindings of a shovel, as it is defined now. It adds before it removes, so that no
+// message falls between the two.
+func (s *Service) rebind(ctx context.Context, tenant, name string) (err error) {
+	state := s.cfg.View.State()
+	spec, ok := specIn(state, tenant, name)
+	if !ok {
+		return nil
+	}
+	missing, stale := bindingChanges(state, spec)
+	if missing != nil {
+		c, failure := s.client(spec, missing.Tenant)
+		if failure == nil {
+			failure = c.Bind(ctx, missing.Binding)
+		}
+		err = failure
+	}
+	for _, b := range stale {
+		c, failure := s.client(spec, b.Tenant)
+		if failure == nil {
+			failure = c.Unbind(ctx, b.Binding)
+		}
+		err = errors.Join(err, failure)
+	}
+	return err
+}
+
+// binder is the leader.Worker that runs while mustRebind holds.
+type binder struct {
+	s    *Service
+	spec *Spec
+}
+
+// Run implements leader.Worker. The shovel's status shows a failure.
+func (b *binder) Run(ctx context.Context) {
+	if b.s.rebind(ctx, b.spec.Tenant, b.spec.Name) != nil {
+		kernel.Sleep(ctx, defaultMaxBackoff)
+	}
+}
+
+// bindingFault returns why a shovel does not get the messages that its definition names, or nil.
+func (s *Service) bindingFault(spec *Spec) error {
+	switch missing, stale := bindingChanges(s.cfg.View.State(), spec); {
+	case missing != nil && !s.hasExchange(missing.Tenant, missing.Exchange):
+		return fmt.Errorf("source: no exchange '%s' in vhost '%s'", missing.Exchange, missing.Tenant)
+	case missing != nil:
+		return fmt.Errorf("source: queue '%s' is not bound to exchange '%s'; the shovel's user needs permission to bind it", missing.Queue, missing.Exchange)
+	case len(stale) > 0:
+		return fmt.Errorf("source: queue '%s' has a former binding to exchange '%s'; the shovel's user needs permission to unbind it", stale[0].Queue, stale[0].Exchange)
+	}
+	return nil
+}

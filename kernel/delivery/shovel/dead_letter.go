@@ -1,0 +1,166 @@
+package shovel
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+const (
+	// DeadLetterPrefix begins the name of a shovel's dead-letter queue, unless its definition names one.
+	DeadLetterPrefix = "shovel-dead-letters."
+	// HeaderError says why a message is in a shovel's dead-letter queue.
+	HeaderError = "x-shovel-error"
+	// maxErrorRunes limits its value.
+	maxErrorRunes = 500
+)
+
+// DeadLetters returns the queue for the messages that a shovel's target refuses for good. It is in the
+// tenant of a source in this cluster, and otherwise in that of the shovel. A move has none.
+func (s *Spec) DeadLetters() (tenant, queue string) {
+	tenant = cmp.Or(s.Source.Tenant, s.Tenant)
+	if s.IsMove() {
+		return tenant, ""
+	}
+	return tenant, cmp.Or(s.DeadLetterQueue, DeadLetterPrefix+s.nameIn(tenant))
+}
+
+// discards reports whether a refused message is a copy that nobody wants.
+func (s *Spec) discards(m *Message) bool {
+	return !s.IsMove() && !s.Consumes() && m.Err == ErrUnroutable
+}
+
+// Refuse implements Task. A move leaves the messages in its queue.
+func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error) {
+	if t.spec.IsMove() {
+		return len(refused), nil
+	}
+	n, failure := len(refused), error(nil)
+	var letters []*Message
+	var positions []int
+	for i, m := range refused {
+		if queue := t.spec.Target.queueName(); queue != "" && m.Err == ErrUnroutable {
+			t.CloseTarget() // opening it declares the queue
+			n, failure = i, fmt.Errorf("target: queue '%s' does not exist", queue)
+			break
+		}
+		if t.spec.discards(m) {
+			continue
+		}
+		letter, err := t.deadLetter(m)
+		if err != nil {
+			n, failure = i, err
+			break
+		}
+		letters, positions = append(letters, letter), append(positions, i)
+	}
+	if len(letters) == 0 {
+		return n, failure
+	}
+	if stored, err := t.storeDeadLetters(ctx, letters); err != nil {
+		return positions[stored], fmt.Errorf("dead-letter queue: %w; the message was refused: %v", err, refused[positions[stored]].Err)
+	}
+	return n, failure
+}
+
+// deadLetter returns a message as it was received, with the reason for its refusal and without its
+// TTL. For a source in this cluster it has an x-death entry, so that it can be sent back.
+func (t *shovelTask) deadLetter(m *Message) (*Message, error) {
+	letter := &Message{View: cmp.Or(m.received, m.View), Topic: m.Topic, Err: errNotSent}
+	if letter.View == nil {
+		return nil, m.Err
+	}
+	_, letter.Key = t.spec.DeadLetters()
+	from := letter.address()
+	var r kernel.Record
+	copyRecord(&r, letter.View)
+	if _, ok := reserved(letter.View, kernel.HeaderExchange); !ok {
+		setAddress(&r, from.exchange, from.key, from.ownKey)
+	}
+	removeHeaders(&r, kernel.HeaderExpiresAt, kernel.HeaderTTL)
+	setText(&r, HeaderError, strings.ToValidUTF8(fmt.Sprintf("%.*s", maxErrorRunes, m.Err.Error()), "?"))
+	if errors.Is(m.Err, errLoop) {
+		setText(&r, HeaderPath, "")
+	}
+	if !t.spec.Source.Remote() {
+		queue, _ := sourceQueue(t.s.cfg.View.State(), t.spec)
+		ttl, _ := reserved(letter.View, kernel.HeaderTTL)
+		history, _ := reserved(letter.View, kernel.HeaderDeath)
+		addDeath(&r, kernel.ReadDeaths(history), kernel.Death{
+			Queue: queue, Reason: kernel.DiedRejected, Time: kernel.Now().Unix(), Exchange: from.exchange, RoutingKeys: []string{from.key}, Expiration: string(ttl),
+		})
+	}
+	var err error
+	letter.View, err = NewView(&r, true)
+	return letter, err
+}
+
+// addDeath gives r the headers of a dead letter with an earlier history.
+func addDeath(r *kernel.Record, history []kernel.Death, d kernel.Death) {
+	removeHeaders(r, kernel.HeaderDeath, kernel.HeaderLastDeathQueue, kernel.HeaderLastDeathReason, kernel.HeaderLastDeathExchange)
+	addHeader(r, kernel.HeaderDeath, kernel.AppendDeaths(nil, kernel.AddDeath(history, d)))
+	if len(history) == 0 {
+		addHeader(r, kernel.HeaderFirstDeathQueue, []byte(d.Queue))
+		addHeader(r, kernel.HeaderFirstDeathReason, []byte(d.Reason))
+		addHeader(r, kernel.HeaderFirstDeathExchange, []byte(d.Exchange))
+	}
+	addHeader(r, kernel.HeaderLastDeathQueue, []byte(d.Queue))
+	addHeader(r, kernel.HeaderLastDeathReason, []byte(d.Reason))
+	addHeader(r, kernel.HeaderLastDeathExchange, []byte(d.Exchange))
+}
+
+// classicQueue has no delivery limit, which looking at the dead letters would use up.
+var classicQueue = json.RawMessage(`{"x-queue-type":"classic"}`)
+
+// storeDeadLetters appends to the dead-letter queue, which it declares if that is missing. With an
+// error it returns how many messages at the front are stored.
+func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (int, error) {
+	spec := *t.spec
+	tenant, queue := spec.DeadLetters()
+	spec.Target = Endpoint{Protocol: AMQP, Tenant: tenant, Queue: queue, QueueArguments: classicQueue}
+	spec.KeepAddress, spec.WaitForRoom = true, true
+	target, err := t.s.openLocalTarget(ctx, &spec)
+	if err != nil {
+		return 0, err
+	}
+	defer target.Close()
+	if err := target.Send(ctx, letters); err != nil {
+		return 0, err
+	}
+	// The queue is deleted after its shovel, if it is empty, and may drop what arrives from then on.
+	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.definition) {
+		return 0, errors.New("the shovel has been deleted or replaced")
+	}
+	if i := slices.IndexFunc(letters, func(m *Message) bool { return m.Err != nil }); i >= 0 {
+		return i, letters[i].Err
+	}
+	return len(letters), nil
+}
+
+func sameDeadLetters(a, b *Spec) bool {
+	tenant, queue := a.DeadLetters()
+	otherTenant, otherQueue := b.DeadLetters()
+	return tenant == otherTenant && queue == otherQueue
+}
+
+// deleteDeadLetterQueue deletes the dead-letter queue that has a shovel's name, if it is empty.
+func (s *Service) deleteDeadLetterQueue(ctx context.Context, spec *Spec) {
+	tenant, queue := spec.DeadLetters()
+	if _, g := findQueue(s.cfg.View.State(), tenant, queue); g == nil || spec.DeadLetterQueue != "" {
+		return
+	}
+	c, err := s.client(spec, tenant)
+	if err == nil {
+		_, err = c.DeleteQueue(ctx, queue, false, true)
+	}
+	if err != nil {
+		s.cfg.Logger.Warn().Err(err).Str("vhost", tenant).Str("queue", queue).
+			Msg("did not delete the dead-letter queue of a shovel; it stays until it is deleted")
+	}
+}

@@ -1,0 +1,131 @@
+package shovel
+
+import (
+	"context"
+	"math"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// boundedQueue is a queue of this cluster at whose length limits a shovel waits.
+type boundedQueue struct {
+	topic    *kernel.Topic
+	group    *catalog.ShareGroup
+	maxBytes int64 // negative if there is no such limit
+}
+
+// bounded returns a queue if it has limits at which it refuses messages or, with waitForRoom, drops
+// its oldest ones. g may be nil.
+func (s *Service) bounded(topic *kernel.Topic, g *catalog.ShareGroup, waitForRoom bool) (boundedQueue, bool) {
+	if g == nil {
+		return boundedQueue{}, false
+	}
+	limits := s.cfg.View.Limits(topic, g)
+	if limits == nil || limits.MaxLength < 0 && limits.MaxBytes < 0 || limits.Overflow == kernel.DropHead && !waitForRoom {
+		return boundedQueue{}, false
+	}
+	return boundedQueue{topic, g, limits.MaxBytes}, true
+}
+
+// boundedBehind returns the bounded queues to which an exchange routes every message with a key.
+func (s *Service) boundedBehind(c *topology.Client, exchange, key string) (list []boundedQueue) {
+	var m routing.Match
+	c.Tenant().Table().Route(&m, exchange, &routing.Message{Key: key})
+	if m.Dynamic {
+		return nil
+	}
+	for _, t := range m.Topics {
+		s.cfg.View.State().ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
+			if q, ok := s.bounded(t.Topic, g, false); ok && t.Kind == kernel.Plain {
+				list = append(list, q)
+			}
+		})
+	}
+	return list
+}
+
+// checkSize returns CodeTooLarge if a payload does not fit even into the empty queue.
+func (q boundedQueue) checkSize(size int64) error {
+	if q.maxBytes >= 0 && size > q.maxBytes {
+		return kernel.Errorf(kernel.CodeTooLarge, topology.KindQueue, q.topic.Name, "the message is larger than the queue's x-max-length-bytes")
+	}
+	return nil
+}
+
+func (q boundedQueue) errFull() error {
+	return kernel.Errorf(kernel.CodeLimit, topology.KindQueue, q.topic.Name, "it is at its length limit; the shovel waits for room")
+}
+
+// roomIn asks the leader of a queue how much more it takes.
+func (s *Service) roomIn(ctx context.Context, q boundedQueue) (*shovelpb.RoomResponse, error) {
+	return s.at(q.topic.Location).Room(ctx, &shovelpb.RoomRequest{Topic: q.topic.ID[:], Group: []byte(q.group.Address.Group)})
+}
+
+// room returns how many messages like sample, which may be nil, a target in this cluster takes now.
+// If that is 0, it also returns why.
+func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample) (int64, error) {
+	queues, certain, err := s.boundedTargets(ctx, spec, sample)
+	if err != nil {
+		return 0, err
+	}
+	n := int64(math.MaxInt64)
+	for _, q := range queues {
+		room, err := s.roomIn(ctx, q)
+		if err != nil {
+			return 0, err
+		}
+		n = min(n, room.Messages)
+		switch size := sample.GetSize(); {
+		case q.maxBytes < 0:
+		case size == 0 || size > q.maxBytes:
+			n = min(n, room.Bytes, 1) // the first message tells the size
+		default:
+			n = min(n, room.Bytes/size)
+		}
+		if n == 0 && certain {
+			return 0, q.errFull()
+		}
+	}
+	return max(n, 1), nil
+}
+
+// boundedTargets returns the bounded queues that a shovel's next message goes to. certain is false if
+// that depends on the message, and they are those of the last one that had to wait. It fails if the
+// target is missing or not permitted.
+func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovelpb.Sample) (queues []boundedQueue, certain bool, err error) {
+	if err := s.authorize(spec); err != nil {
+		return nil, false, err
+	}
+	e := &spec.Target
+	c, err := s.client(spec, e.Tenant)
+	if err != nil || e.Protocol == MQTT {
+		return nil, false, err
+	}
+	if err := s.declareTarget(ctx, c, e, nil); err != nil {
+		return nil, false, err
+	}
+	if e.Queue != "" || e.Protocol == Kafka {
+		topic, g := findQueue(s.cfg.View.State(), e.Tenant, e.Queue+e.Topic)
+		if q, ok := s.bounded(topic, g, spec.WaitForRoom); ok {
+			queues = append(queues, q)
+		}
+		return queues, true, nil
+	}
+	if e.Exchange != nil {
+		x, _, ok := c.Tenant().Table().Exchange(*e.Exchange)
+		if !ok && *e.Exchange != kernel.ExchangeDefault {
+			return nil, false, topology.NoExchange(e.Tenant, *e.Exchange)
+		}
+		if e.Key != nil || x.Type == kernel.Fanout {
+			return s.boundedBehind(c, *e.Exchange, orElse(e.Key, "")), true, nil
+		}
+	}
+	if !sample.GetRefused() {
+		return nil, false, nil
+	}
+	return s.boundedBehind(c, orElse(e.Exchange, string(sample.Exchange)), orElse(e.Key, string(sample.Key))), sample.Waiting, nil
+}
