@@ -48,6 +48,9 @@ type IdempotencyKey struct {
 	// Atomic rejects the publish for all targets if one full queue rejects it. Session
 	// implies Atomic.
 	Atomic bool
+	// Retried marks an atomic publish that is repeated until it is stored, so a full queue makes no
+	// dead letter of it.
+	Retried bool
 	// ID is looked up in each target by itself.
 	ID DedupID
 }

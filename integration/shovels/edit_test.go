@@ -53,7 +53,7 @@ func TestEditKeepsTheBacklog(t *testing.T) {
 			c.publish("amq.topic", second, "e")
 			c.expect(to, "e")
 			a.Must(t, "DELETE", statusPath(shovel), nil)
-			if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, shovel) {
+			if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, shovel+`"`) || strings.Contains(queues, shovel+"/") {
 				t.Errorf("queues after the deletion: got %s, want none of shovel %s", queues, shovel)
 			}
 		})

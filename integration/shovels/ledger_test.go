@@ -188,8 +188,9 @@ var deletionRules = map[string]func(x *crossing){
 			x.expectIn(x.target, "1")
 			return
 		}
+		x.send(amqp.Publishing{Expiration: "500"}, "the age that the next message must not take along")
 		x.send(amqp.Publishing{Expiration: "1500"}, "1")
-		time.Sleep(ttl / 3) // the age that the message must not take along
+		harness.Must(x.t, x.next(x.expired).Ack(false))
 		began := time.Now()
 		x.begin()
 		if x.ledger(1, x.dead, x.expired)["1"] == x.dead && time.Since(began) < ttl-10*time.Millisecond {
@@ -265,11 +266,15 @@ var deletionRules = map[string]func(x *crossing){
 		x.begin()
 		if x.transfer.remoteTarget || x.shovel == "" { // they get the refusal of a full queue, and wait
 			x.expectIn(x.target, "1")
+			spare := x.queue(nil)
+			harness.Must(x.t, x.QueueBind(spare, "", x.out, false, nil))
 			x.api.Must(x.t, "DELETE", "queues/%2F/"+x.target, nil)
-			_, err := x.QueueDeclare(x.target, true, false, false, false, nil)
-			harness.Must(x.t, err)
-			harness.Must(x.t, x.QueueBind(x.target, "", x.out, false, nil))
-			x.expectIn(x.target, "too large")
+			if x.transfer.remoteTarget {
+				_, err := x.QueueDeclare(x.target, true, false, false, false, nil)
+				harness.Must(x.t, err)
+				spare = x.target
+			}
+			x.expectIn(spare, "too large")
 			return
 		}
 		x.expectIn(x.target, "1", "3")

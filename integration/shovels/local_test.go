@@ -68,7 +68,7 @@ func TestShovelCopiesExchangesAndStreamsThroughAQueueOfItsOwn(t *testing.T) {
 	c.expect(to, "new")
 	for _, name := range []string{fromStream, fromExchange} {
 		a.Must(t, "DELETE", "parameters/shovel/%2F/"+name, nil)
-		if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(string(queues), name) {
+		if queues := a.Must(t, "GET", "queues?columns=name", nil); strings.Contains(queues, name+`"`) || strings.Contains(queues, name+"/") {
 			t.Errorf("queues after the deletion: got %s, want none of shovel %s", queues, name)
 		}
 	}

@@ -146,8 +146,8 @@ func TestMigrationAcrossAKill(t *testing.T) {
 		}
 	}
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/mqtt-subscription-xqos1", nil)
-	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Count(shovels, "migrate.") != 1 || strings.Count(shovels, `"stopped"`) != strings.Count(shovels, `"name"`) {
-		t.Errorf("shovels: got %s, want only stopped ones: that of the stream, and those from the definitions", shovels)
+	if shovels := string(a.Must(t, "GET", "shovels?columns=name,state", nil)); strings.Count(shovels, "migrate.") != 1 || strings.Count(shovels, `"stopped"`) != strings.Count(shovels, `"name"`)-1 {
+		t.Errorf("shovels: got %s, want the redrive and stopped ones: that of the stream, and those from the definitions", shovels)
 	}
 }
 

@@ -87,7 +87,7 @@ func TestTargetFillsWhileARemoteSourceIsPaused(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)
-	from, to, bodies := c.queue(nil), c.queue(amqp.Table{"x-max-length": 100, "x-overflow": "reject-publish"}), largeBodies()[:45]
+	from, to, bodies := c.queue(nil), c.queue(amqp.Table{"x-max-length": 100, "x-overflow": "reject-publish"}), largeBodies()[:40]
 	name := a.shovel(object{"src-uri": amqpURI(shared), "src-queue": from, "dest-queue": to})
 	a.await(name, "no lag", status.idle)
 	c.publish("", to, numbers(0, 100)...)

@@ -89,7 +89,7 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 		{Targets: testTargets, Batch: []byte("batch"), More: true},
 		{Targets: testTargets, Record: &kernel.Record{Key: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "\xff"}}}},
 		{
-			Key:  kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Atomic: true, ID: kernel.DedupID{4}},
+			Key:  kernel.IdempotencyKey{Session: "s", PacketID: 1, Part: 2, Epoch: 3, Atomic: true, Retried: true, ID: kernel.DedupID{4}},
 			Puts: []kernel.KV{{Key: []byte("deleted")}, {Key: []byte("empty"), Value: []byte{}}},
 		},
 	} {

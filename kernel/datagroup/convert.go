@@ -46,7 +46,7 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 	}
 	if k := a.Key; k != (kernel.IdempotencyKey{}) {
 		msg.Key = &datagrouppb.IdempotencyKey{
-			Session: []byte(k.Session), PacketId: uint32(k.PacketID), Part: uint32(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Id: bytes.Clone(k.ID[:]),
+			Session: []byte(k.Session), PacketId: uint32(k.PacketID), Part: uint32(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Retried: k.Retried, Id: bytes.Clone(k.ID[:]),
 		}
 		size += len(k.Session)
 	}
@@ -94,7 +94,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		a.Transaction = Transaction{ID: string(msg.TransactionalId), Number: msg.TransactionNumber}
 	}
 	if k := msg.Key; k != nil {
-		a.Key = kernel.IdempotencyKey{Session: string(k.Session), PacketID: uint16(k.PacketId), Part: uint8(k.Part), Epoch: k.Epoch, Atomic: k.Atomic}
+		a.Key = kernel.IdempotencyKey{Session: string(k.Session), PacketID: uint16(k.PacketId), Part: uint8(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Retried: k.Retried}
 		copy(a.Key.ID[:], k.Id)
 	}
 	for _, kv := range msg.Puts {

@@ -1018,6 +1018,7 @@ type CheckCapacityRequest struct {
 	Partitions    []*TopicPartition      `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
 	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Record        *kernelpb.Record       `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
+	Retried       bool                   `protobuf:"varint,4,opt,name=retried,proto3" json:"retried,omitempty"` // kernel.IdempotencyKey.Retried
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1071,6 +1072,13 @@ func (x *CheckCapacityRequest) GetRecord() *kernelpb.Record {
 		return x.Record
 	}
 	return nil
+}
+
+func (x *CheckCapacityRequest) GetRetried() bool {
+	if x != nil {
+		return x.Retried
+	}
+	return false
 }
 
 type MatchInboxRequest struct {
@@ -2129,13 +2137,14 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"-\n" +
 	"\x15DeleteRecordsResponse\x12\x14\n" +
-	"\x05start\x18\x01 \x01(\x03R\x05start\"\xa5\x01\n" +
+	"\x05start\x18\x01 \x01(\x03R\x05start\"\xbf\x01\n" +
 	"\x14CheckCapacityRequest\x12A\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2!.trivium.datagroup.TopicPartitionR\n" +
 	"partitions\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
-	"\x06record\x18\x03 \x01(\v2\x16.trivium.kernel.RecordR\x06record\"[\n" +
+	"\x06record\x18\x03 \x01(\v2\x16.trivium.kernel.RecordR\x06record\x12\x18\n" +
+	"\aretried\x18\x04 \x01(\bR\aretried\"[\n" +
 	"\x11MatchInboxRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +

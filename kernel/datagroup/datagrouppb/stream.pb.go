@@ -449,6 +449,7 @@ type IdempotencyKey struct {
 	Epoch         uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Atomic        bool                   `protobuf:"varint,5,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	Id            []byte                 `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
+	Retried       bool                   `protobuf:"varint,7,opt,name=retried,proto3" json:"retried,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -523,6 +524,13 @@ func (x *IdempotencyKey) GetId() []byte {
 		return x.Id
 	}
 	return nil
+}
+
+func (x *IdempotencyKey) GetRetried() bool {
+	if x != nil {
+		return x.Retried
+	}
+	return false
 }
 
 type AppendPut struct {
@@ -1978,14 +1986,15 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\aTargets\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x05R\aindexes\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\x99\x01\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\xb3\x01\n" +
 	"\x0eIdempotencyKey\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x1b\n" +
 	"\tpacket_id\x18\x02 \x01(\rR\bpacketId\x12\x12\n" +
 	"\x04part\x18\x03 \x01(\rR\x04part\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06atomic\x18\x05 \x01(\bR\x06atomic\x12\x0e\n" +
-	"\x02id\x18\x06 \x01(\fR\x02id\"B\n" +
+	"\x02id\x18\x06 \x01(\fR\x02id\x12\x18\n" +
+	"\aretried\x18\a \x01(\bR\aretried\"B\n" +
 	"\tAppendPut\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +

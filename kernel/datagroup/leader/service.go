@@ -196,7 +196,7 @@ func (s service) CheckCapacity(ctx context.Context, req *datagrouppb.CheckCapaci
 		return nil, err
 	}
 	record := req.Record.Kernel()
-	return empty(s.l.store.Full(s.l.lookUp(partitions).set, &record))
+	return empty(s.l.store.Full(s.l.lookUp(partitions).set, &record, req.Retried))
 }
 
 func (s service) MatchInbox(ctx context.Context, req *datagrouppb.MatchInboxRequest) (*datagrouppb.MatchInboxResponse, error) {

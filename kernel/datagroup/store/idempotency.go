@@ -16,7 +16,7 @@ import (
 // ID stays unused. A publish of a fenced session completes with CodeFenced.
 func (rep *Replica) AppendIdempotent(set *TargetSet, r *kernel.Record, key kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if rep.volatile { // the original does not survive the process either
-		key = kernel.IdempotencyKey{ID: key.ID, Atomic: key.Session != "" || key.Atomic}
+		key = kernel.IdempotencyKey{ID: key.ID, Atomic: key.Session != "" || key.Atomic, Retried: key.Retried}
 	}
 	return rep.publish(&publication{set: set, r: r, key: key, done: done, token: token})
 }

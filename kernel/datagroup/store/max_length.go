@@ -223,15 +223,16 @@ func (rep *Replica) appendPartly(p *publication) error {
 	}
 }
 
-// Full returns kernel.ErrQueueFull, and dead-letters the record, if a target would
-// reject it now. An atomic publish calls it on later data groups before its first
-// append.
-func (rep *Replica) Full(set *TargetSet, r *kernel.Record) error {
+// Full returns kernel.ErrQueueFull if a target would reject the record now, and then dead-letters
+// it unless it is retried. An atomic publish calls it on later data groups before its first append.
+func (rep *Replica) Full(set *TargetSet, r *kernel.Record, retried bool) error {
 	_, full := rep.prop.split(set, int64(len(r.Value)))
 	if len(full) == 0 {
 		return nil
 	}
-	rep.refused(full, r)
+	if !retried {
+		rep.refused(full, r)
+	}
 	return errQueueFull
 }
 

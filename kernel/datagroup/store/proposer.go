@@ -472,7 +472,7 @@ type publication struct {
 func (rep *Replica) publish(p *publication) error {
 	err := rep.prop.append(p, rep.limits.RecordBytes)
 	switch {
-	case err != error(errQueueFull):
+	case err != error(errQueueFull), p.key.Retried:
 		return err
 	case p.key.Session == "" && !p.key.Atomic:
 		return rep.appendLacking(p)

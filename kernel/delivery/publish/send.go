@@ -100,7 +100,7 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 				return false, err
 			}
 		}
-		a.key.Atomic = true
+		a.key.Atomic, a.key.Retried = true, p.atomic
 		a.key.ID = id
 		if !skip {
 			p.appends[kept] = a
@@ -167,7 +167,7 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 			return err
 		}
 	}
-	req := &datagrouppb.CheckCapacityRequest{Revision: t.set.Revision, Record: kernelpb.NewRecord(r)}
+	req := &datagrouppb.CheckCapacityRequest{Revision: t.set.Revision, Record: kernelpb.NewRecord(r), Retried: p.atomic}
 	for _, part := range t.set.Partitions {
 		req.Partitions = append(req.Partitions, &datagrouppb.TopicPartition{Topic: part.Topic[:], Index: part.Index})
 	}

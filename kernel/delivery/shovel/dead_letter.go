@@ -135,7 +135,7 @@ func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (
 	}
 	// The queue is deleted after its shovel, if it is empty, and may drop what arrives from then on.
 	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.definition) {
-		return 0, errors.New("the shovel has been deleted or replaced")
+		return 0, errReplaced
 	}
 	if i := slices.IndexFunc(letters, func(m *Message) bool { return m.Err != nil }); i >= 0 {
 		return i, letters[i].Err

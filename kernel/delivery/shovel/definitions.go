@@ -26,7 +26,7 @@ const (
 )
 
 func decodeSpec(value []byte) (*Spec, bool) {
-	spec := new(Spec)
+	spec := &Spec{encoded: value}
 	return spec, json.Unmarshal(value, spec) == nil
 }
 
@@ -38,24 +38,24 @@ func specIn(state *catalog.State, tenant, name string) (*Spec, bool) {
 	return decodeSpec(value)
 }
 
-// decoded is a Spec and the catalog value that it came from.
-type decoded struct {
-	value []byte
-	spec  *Spec
-}
-
 // specs returns the shovels whose keys have a prefix, by tenant and name. A definition has the same
 // pointer for as long as it is unchanged.
 func (s *Service) specs(state *catalog.State, prefix string) (list []*Spec) {
 	state.Values(prefix, func(key string, value []byte) {
-		if v, ok := s.decoded.Load(key); ok && slices.Equal(v.(decoded).value, value) {
-			list = append(list, v.(decoded).spec)
+		if v, ok := s.decoded.Load(key); ok && slices.Equal(v.(*Spec).encoded, value) {
+			list = append(list, v.(*Spec))
 		} else if spec, ok := decodeSpec(value); ok {
-			s.decoded.Store(key, decoded{value, spec})
+			s.decoded.Store(key, spec)
 			list = append(list, spec)
 		}
 	})
 	return list
+}
+
+// isCurrent reports whether a definition from the catalog is unchanged.
+func (s *Service) isCurrent(spec *Spec) bool {
+	value, _ := s.cfg.View.State().Value(topology.ShovelKey(spec.Tenant, spec.Name))
+	return slices.Equal(value, spec.encoded)
 }
 
 // List returns the shovels of a tenant by name.

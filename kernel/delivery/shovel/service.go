@@ -56,7 +56,7 @@ type Service struct {
 	workers *leader.Supervisor[workerKey] // each a *shovelTask or a *binder
 	sweeper *leader.Sweeper
 
-	decoded sync.Map // catalog key to decoded
+	decoded sync.Map // catalog key to *Spec
 	moves   queueLocks
 	uses    queueUses
 

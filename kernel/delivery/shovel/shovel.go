@@ -88,7 +88,10 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 	}
 }
 
-var errNotLeader = errors.New("this node is no longer certain to be the leader")
+var (
+	errNotLeader = errors.New("this node is no longer certain to be the leader")
+	errReplaced  = errors.New("the shovel has been deleted or changed")
+)
 
 // Admit implements Task.
 func (t *shovelTask) Admit(ctx context.Context) error {
@@ -97,6 +100,9 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 	}
 	if !t.leader.HasLease() {
 		return errNotLeader
+	}
+	if !t.s.isCurrent(t.definition) { // it must not declare the queues that are being deleted
+		return errReplaced
 	}
 	if t.progress == nil {
 		progress, err := loadProgress(t.leader, t.spec.ID)

@@ -132,6 +132,8 @@ type Spec struct {
 	Former []Endpoint `json:"former,omitempty"`
 	// Cancelled are earlier subscriptions at other brokers, which a remote source must remove.
 	Cancelled []Subscription `json:"cancelled,omitempty"`
+
+	encoded []byte // the catalog value that it was decoded from
 }
 
 const (
