@@ -37,9 +37,9 @@ type client struct {
 	arguments    amqp.Table
 	policies     map[string]amqp.Table // definitions by kind of policy
 	hadTTLPolicy bool
-	ready        int  // messages, after the previous step
-	lastRequeued int  // highest message number requeued since the queue was empty
-	abandoned    bool // a channel was closed with unacknowledged deliveries of a quorum queue
+	ready        int         // messages, after the previous step
+	lastRequeued int         // highest message number requeued since the queue was empty
+	requeues     map[int]int // by message number
 
 	ch          *amqp.Channel
 	returns     chan amqp.Return
@@ -198,8 +198,14 @@ func (c *client) values(key string) (values []any) {
 func (c *client) has(key string) bool { return len(c.values(key)) > 0 }
 
 func (c *client) noteRequeued(deliveries ...delivery) {
+	if c.requeues == nil {
+		c.requeues = make(map[int]int)
+	}
 	for _, d := range deliveries {
 		c.lastRequeued = max(c.lastRequeued, d.number)
+		if d.queue == workQueue {
+			c.requeues[d.number]++
+		}
 	}
 }
 

@@ -58,7 +58,7 @@ func (c *client) publishDiffers() bool {
 }
 
 func (c *client) policyDiffers(definition amqp.Table) bool {
-	if c.abandoned && limitsDeliveries(definition["delivery-limit"]) { // see abandonDiffers
+	if c.quorum && len(c.requeues) > 0 && limitsDeliveries(definition["delivery-limit"]) { // see isolationDiffers
 		return true
 	}
 	// A policy that sets a length limit together with reject-publish first trims the
@@ -71,15 +71,29 @@ func limitsDeliveries(limit any) bool {
 	return n > 0
 }
 
-// abandonDiffers reports whether closing a channel with that many unacknowledged deliveries
-// shows a known difference.
-func (c *client) abandonDiffers(unacked int) bool {
+// isolationDiffers reports whether requeueing a message brings it near a delivery limit that it does
+// not pass within so many further requeues.
+func (c *client) isolationDiffers(number, further int) bool {
 	// Messages near their delivery limit are redelivered in full batches.
-	return c.quorum && unacked > 0 && slices.ContainsFunc(c.values("delivery-limit"), limitsDeliveries)
+	limits := c.values("delivery-limit")
+	if len(limits) == 0 {
+		limits = []any{20}
+	}
+	failed := c.requeues[number] + 1
+	return c.quorum && slices.ContainsFunc(limits, func(v any) bool {
+		limit, _ := v.(int)
+		return 2*failed > limit && failed > limit-6 && failed+further <= limit
+	})
 }
 
 // nackDiffers reports whether nacking the deliveries together shows a known difference.
 func (c *client) nackDiffers(deliveries []delivery, requeue bool) bool {
+	isolated := func(d delivery) bool { return d.queue == workQueue && c.isolationDiffers(d.number, 0) }
+	return requeue && slices.ContainsFunc(deliveries, isolated) || c.nackOrderDiffers(deliveries, requeue)
+}
+
+// nackOrderDiffers is nackDiffers without isolationDiffers.
+func (c *client) nackOrderDiffers(deliveries []delivery, requeue bool) bool {
 	work := slices.DeleteFunc(slices.Clone(deliveries), func(d delivery) bool { return d.queue != workQueue })
 	if len(work) == 0 {
 		return false
@@ -124,7 +138,7 @@ func (c *client) workerRequeueDiffers(deliveries []amqp.Delivery) bool {
 	previous := c.lastRequeued
 	for _, d := range deliveries {
 		number := newDelivery(workQueue, d).number
-		if number < previous {
+		if number < previous || c.isolationDiffers(number, 0) {
 			return true
 		}
 		previous = number

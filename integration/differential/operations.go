@@ -192,14 +192,18 @@ func (g *generator) requeueRepeatedly() {
 	g.add(fmt.Sprintf("get and requeue %d times", times), func(c *client) (string, error) {
 		var seen []delivery
 		others := c.ready - 1
-		for range times {
+		for round := range times {
 			d, ok, err := c.ch.Get(c.prefix+workQueue, false)
 			if !ok {
 				return fmt.Sprint(seen), err
 			}
 			held := newDelivery(workQueue, d)
 			seen, c.ready = append(seen, held), others
-			if c.nackDiffers([]delivery{held}, true) {
+			further := 0
+			if len(c.unacked) == 0 && c.consumer == nil && !c.workers.holding() { // the message is alone anyway
+				further = times - round - 1
+			}
+			if c.nackOrderDiffers([]delivery{held}, true) || c.isolationDiffers(held.number, further) {
 				c.unacked = append(c.unacked, held)
 				break
 			}
@@ -231,7 +235,7 @@ func (g *generator) toggleConsumer() {
 // show a known difference.
 func (g *generator) closeChannel() {
 	g.add("close channel", func(c *client) (string, error) {
-		differs := func() bool { return c.nackDiffers(c.unacked, true) || c.abandonDiffers(len(c.unacked)) }
+		differs := func() bool { return c.nackDiffers(c.unacked, true) }
 		if c.consumer != nil && differs() {
 			c.consumer = nil
 			if err := c.ch.Cancel(c.consumerTag, false); err != nil {
@@ -244,7 +248,6 @@ func (g *generator) closeChannel() {
 			}
 		}
 		c.noteRequeued(c.unacked...)
-		c.abandoned = c.abandoned || c.quorum && len(c.unacked) > 0
 		return fmt.Sprint(c.unacked), c.ch.Close()
 	})
 }
