@@ -34,8 +34,9 @@ func (m *Machine) readSenders() (more bool, err error) {
 // sender's appends, or if it was proposed in an earlier term: a leader in between may have told the
 // sender that they were not applied.
 func (m *Machine) admitSenders() bool {
+	inTerm := m.entry.Term == m.reader.Term
 	for i := range m.numbered.sections {
-		if m.reader.Term != m.entry.Term || !m.senders.Continues(&m.numbered.sections[i]) {
+		if !inTerm || !m.senders.Continues(&m.numbered.sections[i]) {
 			return false
 		}
 	}
