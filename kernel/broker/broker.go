@@ -123,7 +123,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	})
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{
-		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
+		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Starting: cfg.Starting, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
 		Tier: cfg.Tier,
@@ -499,7 +499,8 @@ func (b *Broker) close(ctx context.Context) error {
 	if b.Controller.Available() && !b.Node.Alone() {
 		b.closeClients()
 	}
-	b.Shovels.Close() // while their last rounds can still commit
+	b.Host.FinishWork()
+	b.Shovels.Close()
 	b.Routes.Close()
 	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()

@@ -37,8 +37,10 @@ type Config struct {
 	// NodeID names the node; "" = the name in the directory, or a new one.
 	NodeID  string
 	Version string // program version
-	Logger  zerolog.Logger
-	Audit   *audit.Log // nil = none
+	// Starting is node.Config.Starting.
+	Starting func() bool
+	Logger   zerolog.Logger
+	Audit    *audit.Log // nil = none
 	// Registerer takes the metrics; nil = none.
 	Registerer prometheus.Registerer
 	Cluster    node.Cluster

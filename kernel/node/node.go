@@ -31,11 +31,13 @@ import (
 
 // Config configures a Node. All callbacks are required.
 type Config struct {
-	DataDir     string    // created if missing
-	FS          vfs.FS    // nil means the operating system's
-	KV          *kv.Store // nil opens a store that the node owns
-	NodeID      string    // empty means the stored ID, or a random one
-	Version     string
+	DataDir string    // created if missing
+	FS      vfs.FS    // nil means the operating system's
+	KV      *kv.Store // nil opens a store that the node owns
+	NodeID  string    // empty means the stored ID, or a random one
+	Version string
+	// Starting is cluster.Config.Starting.
+	Starting    func() bool
 	Cluster     Cluster
 	Limits      store.Limits
 	CacheBytes  int64            // memory for records not yet flushed to segments

@@ -116,7 +116,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		Listener:       l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
 		Settings:  catalog.Settings{DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat},
 		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone,
-		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
+		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)

@@ -219,9 +219,7 @@ func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 func (n *Node) yield(ctx context.Context, r Replica) (resume func()) {
 	resume = func() {}
 	if n.started.Load() {
-		pause, cancel := context.WithTimeout(ctx, yieldTime)
-		defer cancel()
-		resume = n.cfg.OnYield(pause, r.ID)
+		resume = n.cfg.OnYield(ctx, r.ID)
 	}
 	// Commit the last acks, so that the next leader does not redeliver the messages.
 	ctx, cancel := context.WithTimeout(ctx, flushTime)
@@ -242,10 +240,7 @@ func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
 	return r.Store.Raft().TransferLeadershipTo(ctx, to)
 }
 
-// yieldTime is how long clients get to detach before a leadership transfer.
-const yieldTime = 500 * time.Millisecond
-
 // flushTime is how long a leadership transfer waits for pending publishes and acks to commit.
-// After that the publishes may fail and the acked messages may be redelivered. The sum of
-// yieldTime and flushTime must be less than transferTimeout.
+// After that the acked messages may be redelivered. Together with the pause of Config.OnYield it
+// must be less than transferTimeout.
 const flushTime = 800 * time.Millisecond

@@ -64,6 +64,9 @@ type Config struct {
 	// Slow reports whether recent log writes on this node were too slow for a leader. It
 	// may be nil.
 	Slow func() bool
+	// Starting reports whether the process has not been ready for clients yet. It must not block, and
+	// may be nil.
+	Starting func() bool
 	// Clock returns this node's time in milliseconds. OnClock receives each peer's time
 	// about once a second. Both may be nil.
 	Clock   func() int64

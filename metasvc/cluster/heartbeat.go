@@ -428,6 +428,7 @@ func (mgr *Manager) info() *Info {
 	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: mgr.sequence,
 		Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Low: mgr.low(), Slow: mgr.slow(), Joining: !mgr.joinDone(), Stopping: mgr.stopping.Load(), Placed: mgr.placed.Load()}
 	info.VolatileLow = mgr.cfg.VolatileLow != nil && mgr.cfg.VolatileLow()
+	info.Starting = mgr.cfg.Starting != nil && mgr.cfg.Starting()
 	info.Zone = mgr.cfg.Zone
 	info.MinClusterVersion, info.MaxClusterVersion = self.Versions.Min, self.Versions.Max
 	info.Epochs = mgr.mux.Epochs()

@@ -105,6 +105,8 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 	switch {
 	case !v.answers(c.Raft):
 		out.State = kernel.NodeUnreachable
+	case v.infos[c.Raft].GetStarting():
+		out.State = kernel.NodeCatchingUp
 	case leads:
 		out.State = kernel.NodeLeader
 	case !votes:

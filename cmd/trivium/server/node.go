@@ -56,6 +56,7 @@ type process struct {
 	servers   map[string]protocolServer // by protocol
 	started   atomic.Bool               // clients are accepted
 	importing atomic.Bool               // definitions.file is being loaded
+	wasReady  atomic.Bool               // see starting
 
 	ctx    context.Context // canceled when the node stops
 	stop   context.CancelFunc
@@ -104,7 +105,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Limits: n.limits(memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
 		Audit:   n.audit.Log,
 		Tier:    c.TieredStorage.Settings(),
-		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
+		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: n.starting, Logger: log,
 		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(),
 		Admin:        users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
 		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
@@ -274,6 +275,14 @@ func (n *process) ready() error {
 	default:
 		return errCatchingUp
 	}
+}
+
+// starting reports whether the node has not been ready yet.
+func (n *process) starting() bool {
+	if !n.wasReady.Load() && n.ready() == nil {
+		n.wasReady.Store(true)
+	}
+	return !n.wasReady.Load()
 }
 
 // readyMetric exports the result of ready.

@@ -11,6 +11,8 @@ package leader
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -63,6 +65,7 @@ type Host struct {
 	router        *rpc.Router
 	groups        *datagroup.Client
 	onLead        []func(*Leader) // see NewTerms
+	onResume      []func()        // a leader allows its own work again
 	onKV          []func(group uint32, index uint64, kvs []kernel.KV)
 	onDeadLetters func(*store.DeadLetterBatch)
 	forwarder     Forwarder // may be nil
@@ -158,14 +161,27 @@ func (h *Host) Scrubbed(_ uint32, topic kernel.TopicID, partition int32, bad sto
 }
 
 // DeadLetters calls the OnDeadLetters hook.
-func (h *Host) DeadLetters(_ uint32, b *store.DeadLetterBatch) {
-	if h.ctx.Err() == nil && h.onDeadLetters != nil {
+func (h *Host) DeadLetters(group uint32, b *store.DeadLetterBatch) {
+	if h.ctx.Err() == nil && h.onDeadLetters != nil && h.beginDeadLetters(group, b) {
 		h.onDeadLetters(b)
 		return
 	}
 	for i := range b.Letters {
 		b.Done(i, true) // the next leader publishes it
 	}
+}
+
+// beginDeadLetters counts a batch as its leader's own work. It reports false if the batch must wait.
+func (h *Host) beginDeadLetters(group uint32, b *store.DeadLetterBatch) bool {
+	l, ok := h.Leader(kernel.Location{Group: group})
+	if !ok || b.Refused { // no leader repeats the dead letter of a refused publish
+		return true
+	}
+	if _, ok := l.work.begin(); !ok {
+		return false
+	}
+	b.AfterDone(l.work.end)
+	return true
 }
 
 // OpenProcess opens an empty in-memory group for a process ID, and serves it until ctx ends.
@@ -217,8 +233,32 @@ func (h *Host) Leader(loc kernel.Location) (*Leader, bool) {
 	return nil, false
 }
 
-// Yield prepares a planned leadership transfer, so that it causes no nacks and no unknown
-// outcomes: it pauses appends and deliveries, and commits the acks that have arrived.
+const (
+	// workTime is how long a leader's own work may take to finish before a planned leader change.
+	// Clients are served meanwhile.
+	workTime = 2 * time.Second
+	// yieldTime is how long clients then get to detach.
+	yieldTime = 500 * time.Millisecond
+)
+
+// FinishWork stops the workers and dead letters of all data groups for good, and waits until they have
+// settled what they have published. A stopping node calls it while it can still commit.
+func (h *Host) FinishWork() {
+	h.mu.Lock()
+	leaders := slices.Collect(maps.Values(h.leaders))
+	h.mu.Unlock()
+	ctx, cancel := context.WithTimeout(h.ctx, workTime)
+	defer cancel()
+	for _, l := range leaders {
+		l.work.hold()
+	}
+	for _, l := range leaders {
+		l.work.await(ctx)
+	}
+}
+
+// Yield prepares a planned leadership transfer, so that it repeats no message: it finishes the
+// leader's own work, pauses appends and deliveries, and commits the acks that have arrived.
 // A leader that does not serve yet waits. Call resume once after the transfer, whether or not it
 // succeeded.
 func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
@@ -228,6 +268,13 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 	if !ok {
 		return start.RUnlock
 	}
+	finishing, cancel := context.WithTimeout(ctx, workTime)
+	l.work.hold()
+	l.work.await(finishing)
+	cancel()
+
+	ctx, cancel = context.WithTimeout(ctx, yieldTime)
+	defer cancel()
 	resumeAppends := h.groups.Pause(ctx, l.location)
 	l.delayed.await(ctx.Done())
 	l.pauseDelivery(true)
@@ -242,6 +289,10 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 		// After a transfer the term ends a moment later, and appends would fail until then.
 		if leads(l.store) {
 			resumeAppends()
+			l.work.release()
+			for _, fn := range h.onResume {
+				fn()
+			}
 		}
 	}
 }

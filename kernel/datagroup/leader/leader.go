@@ -38,6 +38,7 @@ type Leader struct {
 
 	forwards singleflight.Group // by transaction; see forward
 
+	work      ownWork
 	delayed   delayedAppends
 	deletions chan struct{} // semaphore of the timers that delete share groups
 

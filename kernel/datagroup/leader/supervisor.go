@@ -19,7 +19,9 @@ const (
 
 // Worker is work that runs at the leader of a data group.
 type Worker interface {
-	// Run must return once ctx has ended. If it returns earlier, a new worker takes its place.
+	// Run must return once ctx has ended. It should first settle what it has published,
+	// because ctx also ends before a planned leader change. If it returns earlier, a new worker takes
+	// its place.
 	Run(ctx context.Context)
 }
 
@@ -70,6 +72,7 @@ func NewSupervisor[K comparable](h *Host, plan func(add func(Job[K]))) *Supervis
 		Open:     func(ctx context.Context, l *Leader) jobTerm { return jobTerm{ctx, l} },
 		Run:      func(jobTerm) { s.Wake() },
 	})
+	h.onResume = append(h.onResume, s.Wake)
 	var ctx context.Context
 	ctx, s.stop = context.WithCancel(context.Background())
 	s.terms.Go(func() { s.run(ctx) })
@@ -145,11 +148,17 @@ func (s *Supervisor[K]) update() {
 
 // start runs the worker of a job. s.mu is held.
 func (s *Supervisor[K]) start(job Job[K], t jobTerm) {
+	allowed, ok := t.leader.work.begin()
+	if !ok {
+		return
+	}
 	ctx, cancel := context.WithCancel(t.ctx)
 	w := &supervised{Worker: job.New(t.leader), leader: t.leader, version: job.Version, cancel: cancel, wanted: true}
 	s.workers[job.Key] = w
-	s.terms.Go(func() {
+	started := s.terms.Go(func() {
+		defer context.AfterFunc(allowed, cancel)()
 		w.Run(ctx)
+		t.leader.work.end()
 		kernel.Sleep(ctx, restartPause)
 		cancel()
 		s.mu.Lock()
@@ -157,4 +166,7 @@ func (s *Supervisor[K]) start(job Job[K], t jobTerm) {
 		delete(s.workers, job.Key)
 		s.Wake()
 	})
+	if !started {
+		t.leader.work.end()
+	}
 }

@@ -65,6 +65,16 @@ func (b *DeadLetterBatch) Done(i int, keep bool) {
 	}
 }
 
+// AfterDone has fn called once the store knows the outcomes of all letters. It must precede Done and
+// Hold. fn must not block.
+func (b *DeadLetterBatch) AfterDone(fn func()) {
+	over := b.over
+	b.over = func(b *DeadLetterBatch) {
+		over(b)
+		fn()
+	}
+}
+
 // Hold reports that Letters[i] has no permitted target. Its record stays in the queue, even if the
 // batch is the last, and is retried without delaying later dead letters.
 func (b *DeadLetterBatch) Hold(i int) {

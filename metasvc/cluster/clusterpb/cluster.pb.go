@@ -214,9 +214,10 @@ type Info struct {
 	Reaches           []string               `protobuf:"bytes,30,rep,name=reaches,proto3" json:"reaches,omitempty"`    // Raft IDs of the peers that answer its heartbeats
 	Attached          bool                   `protobuf:"varint,14,opt,name=attached,proto3" json:"attached,omitempty"` // groups and dropped are valid
 	Groups            []*GroupInfo           `protobuf:"bytes,15,rep,name=groups,proto3" json:"groups,omitempty"`
-	Dropped           []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`  // deleted replicas; only group, term and last are set
-	Placed            *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`    // set by the catalog leader
-	Joining           bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"` // waits for its place in the Raft groups
+	Dropped           []*GroupInfo           `protobuf:"bytes,16,rep,name=dropped,proto3" json:"dropped,omitempty"`    // deleted replicas; only group, term and last are set
+	Placed            *Placed                `protobuf:"bytes,17,opt,name=placed,proto3" json:"placed,omitempty"`      // set by the catalog leader
+	Joining           bool                   `protobuf:"varint,18,opt,name=joining,proto3" json:"joining,omitempty"`   // waits for its place in the Raft groups
+	Starting          bool                   `protobuf:"varint,40,opt,name=starting,proto3" json:"starting,omitempty"` // has not been ready for clients yet
 	Zone              string                 `protobuf:"bytes,35,opt,name=zone,proto3" json:"zone,omitempty"`
 	Configured        map[string]string      `protobuf:"bytes,31,rep,name=configured,proto3" json:"configured,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the cluster-wide settings that its configuration sets
 	Compared          map[string]string      `protobuf:"bytes,32,rep,name=compared,proto3" json:"compared,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`     // its own settings that should be equal on all nodes
@@ -400,6 +401,13 @@ func (x *Info) GetPlaced() *Placed {
 func (x *Info) GetJoining() bool {
 	if x != nil {
 		return x.Joining
+	}
+	return false
+}
+
+func (x *Info) GetStarting() bool {
+	if x != nil {
+		return x.Starting
 	}
 	return false
 }
@@ -1353,7 +1361,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"waitMillis\"&\n" +
 	"\n" +
 	"ProbeReply\x12\x18\n" +
-	"\areached\x18\x01 \x01(\bR\areached\"\xbe\t\n" +
+	"\areached\x18\x01 \x01(\bR\areached\"\xda\t\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1376,7 +1384,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06groups\x18\x0f \x03(\v2\x1a.trivium.cluster.GroupInfoR\x06groups\x124\n" +
 	"\adropped\x18\x10 \x03(\v2\x1a.trivium.cluster.GroupInfoR\adropped\x12/\n" +
 	"\x06placed\x18\x11 \x01(\v2\x17.trivium.cluster.PlacedR\x06placed\x12\x18\n" +
-	"\ajoining\x18\x12 \x01(\bR\ajoining\x12\x12\n" +
+	"\ajoining\x18\x12 \x01(\bR\ajoining\x12\x1a\n" +
+	"\bstarting\x18( \x01(\bR\bstarting\x12\x12\n" +
 	"\x04zone\x18# \x01(\tR\x04zone\x12E\n" +
 	"\n" +
 	"configured\x18\x1f \x03(\v2%.trivium.cluster.Info.ConfiguredEntryR\n" +
