@@ -31,6 +31,9 @@ const (
 	chunkTimeout = time.Minute
 	// leaderWaitTimeout is how long a request waits while there is no leader.
 	leaderWaitTimeout = 5 * time.Second
+	// readyWaitTimeout is how long the first request of a client without SASL waits for the node to be
+	// ready. It is the default request.timeout.ms of Kafka's clients.
+	readyWaitTimeout = 30 * time.Second
 )
 
 // protocol is the front-end's name in listings and metrics.
@@ -100,6 +103,9 @@ func (s *Server) serve(nc net.Conn) {
 	}()
 	err := c.read()
 	close(c.pending)
+	if c.client == nil && (errors.Is(err, errStopping) || kernel.Unserved(err)) {
+		listener.Reset(nc) // franz-go takes an orderly close before its first response for missing SASL, and gives up
+	}
 	if !errors.Is(err, errStopping) {
 		end(err) // the client will not read pending responses
 	}
@@ -321,9 +327,10 @@ func (c *conn) requireLogin(key int16) error {
 	return nil
 }
 
-// identify returns the identity and mechanism of a client that did not use SASL.
+// identify returns the identity and mechanism of a client that did not use SASL. It waits while the
+// node is not ready, because no response could tell the client to try again.
 func (c *conn) identify() (id kernel.Identity, mechanism string, err error) {
-	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
+	ctx, cancel := context.WithTimeout(c.drain, readyWaitTimeout)
 	defer cancel()
 	if user, ok := listener.PeerUser(c.net); ok {
 		id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{User: user, Chains: listener.PeerChains(c.net), Remote: c.net.RemoteAddr()})

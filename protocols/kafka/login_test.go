@@ -149,8 +149,7 @@ func (h leaderless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel
 	return kernel.Identity{}, h.WaitReady(ctx)
 }
 
-// Without a leader a login waits for leaderWaitTimeout, and the connection is then
-// closed without a response.
+// Without a leader a login waits, and the connection is then closed without a response.
 func TestLoginWaitsForLeader(t *testing.T) {
 	handshake, login := kmsg.NewPtrSASLHandshakeRequest(), kmsg.NewPtrSASLAuthenticateRequest()
 	handshake.Version = 1
@@ -169,7 +168,9 @@ func TestLoginWaitsForLeader(t *testing.T) {
 				near, far := net.Pipe()
 				go s.serve(far)
 				p := &peer{t: t, nc: near}
+				want := readyWaitTimeout
 				if last == login {
+					want = leaderWaitTimeout
 					ask[*kmsg.SASLHandshakeResponse](p, handshake)
 				}
 				begun := time.Now()
@@ -177,8 +178,8 @@ func TestLoginWaitsForLeader(t *testing.T) {
 				if n, err := near.Read(make([]byte, 1)); n > 0 || err == nil {
 					t.Error("got a response, want a closed connection")
 				}
-				if took := time.Since(begun); took != leaderWaitTimeout {
-					t.Errorf("closed after %v, want %v", took, leaderWaitTimeout)
+				if took := time.Since(begun); took != want {
+					t.Errorf("closed after %v, want %v", took, want)
 				}
 				_ = near.Close()
 				if err := s.Shutdown(t.Context()); err != nil {

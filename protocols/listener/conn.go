@@ -111,6 +111,14 @@ func socketOf(nc net.Conn) *conn {
 	return nil
 }
 
+// Reset closes nc with a TCP reset, and discards what has not been sent. It does nothing unless nc comes
+// from a Listener. The caller must still close nc.
+func Reset(nc net.Conn) {
+	if c := socketOf(nc); c != nil && c.SetLinger(0) == nil {
+		_ = c.Close()
+	}
+}
+
 // Secure reports whether the client of nc uses TLS. nc comes from a Listener.
 func Secure(nc net.Conn) bool {
 	c := socketOf(nc)
