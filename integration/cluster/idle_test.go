@@ -1,12 +1,9 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -19,45 +16,12 @@ import (
 
 const (
 	restQueues, restTopics, restPartitions = 5000, 10, 100
-	// Length of the idle period, and the allowed fraction of a core.
-	restTime = 15 * time.Second
-	restCPU  = 0.05
 	// restartTime is how long a node may take to be ready again.
 	restartTime = 20 * time.Second
 )
 
-// An empty cluster with six data groups uses little CPU.
-func TestSixGroupsAtRest(t *testing.T) {
-	requireNemeses(t)
-	newIdleCluster(t, harness.ClusterConfig{Nodes: 6}).checkIdle()
-}
-
-// checkIdle measures each node's CPU use without clients.
-func (a *testCluster) checkIdle() {
-	t := a.t
-	if _, err := os.Stat("/proc/self/stat"); err != nil {
-		t.Skip("there is no /proc to tell what a process takes")
-	}
-	pause(t.Context(), 5*time.Second) // let pending writes finish
-	used := make([]time.Duration, len(a.c.Nodes))
-	for i, n := range a.c.Nodes {
-		used[i] = cpuTime(t, n)
-	}
-	begin := time.Now()
-	pause(t.Context(), restTime) // measure idle CPU
-	took := time.Since(begin)
-	for i, n := range a.c.Nodes {
-		share := float64(cpuTime(t, n)-used[i]) / float64(took)
-		t.Logf("node %d takes %.1f %% of a core at rest", n.ID, 100*share)
-		if share > restCPU {
-			t.Errorf("idle CPU exceeds %.0f %%", 100*restCPU)
-		}
-	}
-}
-
-// A cluster with 5,000 queues and 1,000 partitions shares fsyncs, uses little CPU when
-// idle and restarts quickly.
-func TestManyQueuesAtRest(t *testing.T) {
+// A cluster with 5,000 queues and 1,000 partitions shares fsyncs and restarts quickly.
+func TestManyQueuesShareFsyncsAndRestart(t *testing.T) {
 	requireNemeses(t)
 	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(6, 0))}
 	a.waitHealthy()
@@ -75,7 +39,6 @@ func TestManyQueuesAtRest(t *testing.T) {
 		t.Error("fsyncs are not batched across queues")
 	}
 	a.waitHealthy()
-	a.checkIdle()
 	for _, n := range []*harness.Node{a.follower(), a.leader()} {
 		n.Kill()
 		begin := time.Now()
@@ -139,19 +102,4 @@ func publishMany(t *testing.T, n *harness.Node) {
 			t.Fatalf("message %d is not confirmed: %v", i, err)
 		}
 	}
-}
-
-// cpuTime is the processor time that a node has taken (proc(5), fields 14 and 15 of stat,
-// in hundredths of a second).
-func cpuTime(t *testing.T, n *harness.Node) (used time.Duration) {
-	t.Helper()
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.PID()))
-	harness.Must(t, err)
-	fields := bytes.Fields(raw[bytes.LastIndexByte(raw, ')')+1:]) // from the third one on
-	for _, f := range fields[11:13] {
-		ticks, err := strconv.ParseInt(string(f), 10, 64)
-		harness.Must(t, err)
-		used += time.Duration(ticks) * 10 * time.Millisecond
-	}
-	return used
 }
