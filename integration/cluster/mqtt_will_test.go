@@ -56,3 +56,55 @@ func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
 	next(`"client_id":"` + staysID + `","user":"operator","reason":"connection_lost"`)
 	next("will of " + staysID)
 }
+
+// A device that is back under another client ID stays online when the will from its failed node is due.
+// One that is not back is marked as offline.
+func TestLateWillLeavesANewerStatus(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	lost, other := c.Nodes[2], c.Nodes[0]
+	connect := func(n *harness.Node, id, flags, will string) net.Conn {
+		conn, err := net.Dial("tcp", n.MQTT)
+		harness.Must(t, err)
+		t.Cleanup(func() { conn.Close() })
+		_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04"+flags+"\x00\x00"+rawText(id)+will+
+			rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+		return conn
+	}
+	comeOnline := func(n *harness.Node, id, topic string) {
+		conn := connect(n, id, "\xee", rawText(topic)+rawText("offline")) // a retained will with QoS 1
+		_, err := io.WriteString(conn, rawPacket(0x33, rawText(topic)+"\x00\x01online"))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x40, "\x00\x01"))
+	}
+	comeOnline(lost, "first", "status/back")
+	comeOnline(lost, "gone", "status/gone")
+	comeOnline(other, "second", "status/back")
+	watcher := connect(other, "watcher", "\xc2", "")
+	_, err := io.WriteString(watcher, rawPacket(0x82, "\x00\x01"+rawText("status/gone")+"\x00"))
+	harness.Must(t, err)
+	wantRaw(t, watcher, rawPacket(0x90, "\x00\x01\x00"))
+	wantRaw(t, watcher, rawPacket(0x31, rawText("status/gone")+"online"))
+
+	lost.Kill()
+	for deadline := time.Now().Add(recoveryTimeout); discardedWills(t, c.Nodes[:2]) == 0; pause(t.Context(), 100*time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("no will was discarded, want that of the device that is back")
+		}
+	}
+	harness.Must(t, watcher.SetDeadline(time.Now().Add(recoveryTimeout)))
+	wantRaw(t, watcher, rawPacket(0x30, rawText("status/gone")+"offline"))
+	_, err = io.WriteString(watcher, rawPacket(0x82, "\x00\x02"+rawText("status/back")+"\x00"))
+	harness.Must(t, err)
+	wantRaw(t, watcher, rawPacket(0x90, "\x00\x02\x00"))
+	wantRaw(t, watcher, rawPacket(0x31, rawText("status/back")+"online"))
+}
+
+func discardedWills(t *testing.T, nodes []*harness.Node) (sum float64) {
+	for _, n := range nodes {
+		sum += n.Metric(t, `trivium_messages_discarded_total{reason="will_failed"}`)
+	}
+	return sum
+}

@@ -47,6 +47,7 @@ type conn struct {
 	connected       bool          // a successful CONNACK was sent
 	reasonStrings   bool          // the client accepts reason strings
 	cleanDisconnect bool          // a normal DISCONNECT was received, which discards the will
+	retainedWill    string        // the topic of the will, if that is retained
 	version         byte
 	legacy          bool // MQTT 3.1, which is otherwise treated as 3.1.1
 	bridge          bool // see wire.ConnectRequest.Bridge

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -180,6 +181,9 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	will, err := c.convertWill(req.Will)
 	if err != nil {
 		return err
+	}
+	if will != nil && will.Retain {
+		c.retainedWill = strings.Clone(will.Topic)
 	}
 	var present bool
 	c.session, present, err = client.Attach(c.ctx, session.Request{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Will: will}, c, c.takeOver)

@@ -260,6 +260,9 @@ type Options struct {
 	Retain bool
 	ID     kernel.DedupID // zero means none
 	QoS2   QoS2           // may be nil
+	// WillTopic says that the publisher's connection has a retained will on the topic; see
+	// retained.WillOwner.
+	WillTopic bool
 	// Ordered makes the publish part of the publisher's datagroup.Sequence. After one of those ends
 	// with CodeUnknown or CodeUnavailable, all later ones may fail with CodeUnknown.
 	Ordered bool

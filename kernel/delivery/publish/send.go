@@ -114,7 +114,11 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 // planRetain adds the write of the retained message to the append to the home group, and moves
 // that to the front, so that nothing is stored if a direct call refuses it.
 func (p *Publisher) planRetain(name string, r *kernel.Record) error {
-	put, err := retained.Put(p.tenant, name, r)
+	kept := r
+	if p.opt.WillTopic {
+		kept = retained.WithWillOwner(r, p.origin)
+	}
+	put, err := retained.Put(p.tenant, name, kept)
 	if err != nil {
 		return err
 	}

@@ -164,6 +164,9 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		r.DetachedAt = 0
 		r.Attachment = req.Holder.Attachment
 		r.Will = req.Will
+		if r.Will.GetRetain() {
+			r.Will.SetAt = r.m.cfg.Now().UnixMilli()
+		}
 		r.WillAt = 0
 		r.dirty = true
 		r.enqueuePresence(presenceEvent{Event: eventConnected, Protocol: req.Version})

@@ -157,6 +157,9 @@ func (r *record) send(msg *sessionpb.Message) error {
 			{Key: kernel.HeaderContentType, Value: []byte("application/json")},
 		}}
 	} else {
+		if err := r.m.checkLateWill(t, w); err != nil {
+			return err
+		}
 		author := auth.ParseSubject(string(w.Subject), t.Name())
 		author.Anonymous = w.Anonymous
 		if cfg.View.State().UserCreated(author.User) > r.Revision {

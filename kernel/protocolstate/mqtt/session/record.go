@@ -150,6 +150,9 @@ func (r *record) advance() {
 		r.end()
 	}
 	if r.abandoned() {
+		if r.Will != nil {
+			r.Will.LostConnection = r.Attachment.Connection
+		}
 		r.dropResumeState()
 		r.detach(reasonNodeFailure)
 	}
