@@ -52,6 +52,9 @@ type Limits struct {
 	// Stream marks the group of a stream, whose consumers read the log. Its records do not
 	// expire, and deleting them by retention discards no backlog. It excludes Quorum.
 	Stream bool
+	// KeepExpired delivers records whose AMQP expiration has passed, as to the other readers of a log.
+	// An MQTT expiry interval still applies, when the record is read.
+	KeepExpired bool
 	// SingleActive delivers to one consumer at a time; the others are standbys.
 	SingleActive bool
 	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged, 0 = no

@@ -135,6 +135,7 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 			t.Errorf("queue %s has %d messages, want 1", name, got)
 		}
 	}
+	expectOutput(t, 0, []string{"queue", "move", "expiration", "ttl", "--url", "http://" + b.HTTP}, "moved 1 message")
 	received := make(chan mqtt.Message, 1)
 	b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) {
 		o.SetCleanSession(false).SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { received <- m })

@@ -60,6 +60,26 @@ func TestEditKeepsTheBacklog(t *testing.T) {
 	}
 }
 
+func TestEditNamesTheBacklogThatItLeavesAtAnotherBroker(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	name, from, to := harness.Name("shovel"), c.fanout(), c.queue(nil)
+	set := func(want string, source ...string) string {
+		return trivium(t, shared, 0, want, append([]string{"shovel", "set", name, "dest-queue=" + to}, source...)...)
+	}
+	remote := []string{"src-uri=" + amqpURI(shared), "src-exchange=" + from}
+	set("", remote...)
+	defer a.Must(t, "DELETE", statusPath(name), nil)
+	a.awaitState(name, "running")
+	set("stay at amqp://guest:REDACTED@"+shared.AMQP, "src-queue="+c.queue(nil))
+	a.awaitState(name, "running")
+	c.publish(from, "", "1")
+	if got := set("", remote...); strings.Contains(got, "warning") {
+		t.Errorf("output of the return to the former source: got %q, want no warning", got)
+	}
+	c.expect(to, "1")
+}
+
 func TestStoppedShovelKeepsItsAutoDeleteSource(t *testing.T) {
 	t.Parallel()
 	a, c := guest(t, shared), dial(t, shared)

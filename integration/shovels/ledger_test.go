@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -26,6 +27,7 @@ type crossing struct {
 	source, target string
 	dead           string // gets the dead letters of the target
 	expired        string // and this those of the source
+	unusable       string // the dead-letter queue of a route
 	shovel         string // empty for a route
 }
 
@@ -67,6 +69,7 @@ var transfers = []transfer{
 	}},
 	{name: "route", copies: true, begin: func(x *crossing) {
 		path := "routes/%2F/" + x.source
+		x.unusable = x.queue(nil)
 		x.api.Must(x.t, "PUT", path, object{"topic": x.source, "exchange": x.out, "template": "key", "dead_letter": x.refusals(), "from_beginning": true})
 		x.t.Cleanup(func() { x.api.Must(x.t, "DELETE", path, nil) })
 	}},
@@ -126,7 +129,7 @@ func (x *crossing) refusals() string {
 	case x.transfer.moves:
 		return x.source
 	case x.shovel == "":
-		return x.expired
+		return x.unusable
 	}
 	return "shovel-dead-letters." + x.shovel
 }
@@ -264,21 +267,18 @@ var deletionRules = map[string]func(x *crossing){
 		x.declare(nil, amqp.Table{"x-max-length-bytes": 4, "x-overflow": "reject-publish"})
 		x.send(amqp.Publishing{}, "1", "too large", "3")
 		x.begin()
-		if x.transfer.remoteTarget || x.shovel == "" { // they get the refusal of a full queue, and wait
+		if x.transfer.remoteTarget { // it gets the refusal of a full queue, and waits
 			x.expectIn(x.target, "1")
-			spare := x.queue(nil)
-			harness.Must(x.t, x.QueueBind(spare, "", x.out, false, nil))
 			x.api.Must(x.t, "DELETE", "queues/%2F/"+x.target, nil)
-			if x.transfer.remoteTarget {
-				_, err := x.QueueDeclare(x.target, true, false, false, false, nil)
-				harness.Must(x.t, err)
-				spare = x.target
-			}
-			x.expectIn(spare, "too large")
+			_, err := x.QueueDeclare(x.target, true, false, false, false, nil)
+			harness.Must(x.t, err)
+			x.expectIn(x.target, "too large")
 			return
 		}
 		x.expectIn(x.target, "1", "3")
-		x.api.await(x.shovel, "the refusal", func(s status) bool { return s.Refused+s.DeadLettered == 1 && s.Forwarded == 2 })
+		if x.shovel != "" {
+			x.api.await(x.shovel, "the refusal", func(s status) bool { return s.Refused+s.DeadLettered == 1 && s.Forwarded == 2 })
+		}
 		x.expectIn(x.refusals(), "too large")
 	},
 	"cycle": func(x *crossing) {
@@ -321,5 +321,36 @@ func TestNoTransferLosesMessagesToADeletionRule(t *testing.T) {
 				run(&crossing{client: dial(t, shared), api: guest(t, shared), transfer: transfer})
 			})
 		}
+	}
+}
+
+// A restore is the transfer whose source and target are one queue. The rules that depend on the age of
+// the backup are in package backup.
+func TestRestoreLosesNoMessageToADeletionRule(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	original := harness.Start(t)
+	c := dial(t, original.Addresses)
+	queues := map[string]string{}
+	for rule, arguments := range map[string]amqp.Table{
+		"queue TTL":          {"x-message-ttl": 3600000},
+		"x-expires":          {"x-expires": 3600000},
+		"delivery limit":     {"x-queue-type": "quorum", "x-delivery-limit": 1},
+		"reject-publish":     {"x-max-length": 5, "x-overflow": "reject-publish"},
+		"reject-publish-dlx": {"x-max-length-bytes": 5, "x-overflow": "reject-publish-dlx"},
+		"drop-head":          {"x-max-length": 5},
+		"retention":          {"x-retention": 1, "x-retention-bytes": 1},
+	} {
+		queues[rule] = c.queue(arguments)
+		c.publish("", queues[rule], five...)
+		c.next(queues[rule]) // a consumer holds one during the backup
+	}
+	file, dir := filepath.Join(t.TempDir(), "backup.tar"), t.TempDir()
+	trivium(t, original.Addresses, 0, "files", "backup", "--file", file)
+	original.Kill()
+	harness.ExpectOutput(t, 0, []string{"restore", "--from", file, "--data", dir})
+	restored := harness.Start(t, "--data", dir)
+	for rule, queue := range queues {
+		t.Run(rule, func(t *testing.T) { dial(t, restored.Addresses).expect(queue, five...) })
 	}
 }

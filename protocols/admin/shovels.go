@@ -56,6 +56,7 @@ type shovelInfo struct {
 	State     shovel.State `json:"state"`
 	Reason    string       `json:"reason,omitempty"`
 	LastError string       `json:"last_error,omitempty"`
+	Warning   string       `json:"warning,omitempty"`
 	Moved     uint64       `json:"forwarded"`
 	Refused   uint64       `json:"refused"`
 	Looped    uint64       `json:"looped"`
@@ -90,7 +91,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 			SourceProtocol: from.Protocol, SourceURI: endpointURI(from), SourceQueue: from.Queue, SourceExchange: from.Exchange, SourceKey: from.Key, SourceTopic: from.Topic,
 			TargetProtocol: to.Protocol, TargetURI: endpointURI(to), TargetQueue: to.Queue, TargetExchange: to.Exchange, TargetKey: to.Key, TargetTopic: to.Topic,
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
-			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered,
+			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered, Warning: spec.Warning,
 		}
 		if vhost, queue := spec.DeadLetters(); queue != "" {
 			info.DeadLetterVHost, info.DeadLetterQueue = vhost, queue

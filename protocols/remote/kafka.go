@@ -157,10 +157,36 @@ func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 			batch = append(batch, s.message(r))
 		}
 		if len(batch) > 0 {
-			return batch, nil
+			return batch, s.countMissed(ctx, batch)
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// countMissed sets Missed in the first message of each partition. The client skips deleted records in
+// silence, and only the start of the log tells them from those that were compacted or aborted.
+func (s *kafkaSource) countMissed(ctx context.Context, batch []*shovel.Message) error {
+	var afterGap []*shovel.Message
+	position, seen := s.Position(), map[int32]bool{}
+	for _, m := range batch {
+		if next, ok := position[m.Partition]; ok && !seen[m.Partition] && m.Offset > next {
+			afterGap = append(afterGap, m)
+		}
+		seen[m.Partition] = true
+	}
+	if len(afterGap) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), metadataInterval) // the end of ctx must not lose the batch
+	defer cancel()
+	starts, err := kadm.NewClient(s.client).ListStartOffsets(ctx, s.topic)
+	if err = cmp.Or(err, starts.Error()); err != nil {
+		return fmt.Errorf("list the start offsets: %w", err)
+	}
+	for _, m := range afterGap {
+		m.Missed = max(min(starts[s.topic][m.Partition].Offset, m.Offset)-position[m.Partition], 0)
+	}
+	return nil
 }
 
 func (s *kafkaSource) message(r *kgo.Record) *shovel.Message {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -85,7 +86,15 @@ func (a *app) setShovel() *cobra.Command {
 				value[side+"-uri"] = scheme + ":///" + path(tenant)
 			}
 		}
-		return c.put(path("parameters", "shovel", tenant, args[0]), map[string]any{"value": value, "stopped": stopped, "user": user})
+		if err := c.put(path("parameters", "shovel", tenant, args[0]), map[string]any{"value": value, "stopped": stopped, "user": user}); err != nil {
+			return err
+		}
+		var status struct{ Warning string }
+		_ = c.get(a.shovelPath(args[0]), &status) // it may have finished already
+		if status.Warning != "" {
+			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(status.Warning))
+		}
+		return nil
 	})
 	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant."
 	cmd.Example = `  trivium shovel set orders src-uri=amqp://app:secret@rabbitmq/shop src-queue=orders dest-queue=orders

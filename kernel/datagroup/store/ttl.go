@@ -44,7 +44,7 @@ func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 			due = s.restores.Since(w.part.Arrivals.At(head)) + ttl.Milliseconds()
 			below = max(below, min(w.part.Arrivals.Before(s.restores.Cutoff(now-ttl.Milliseconds())), end, reach))
 		}
-		if due > now && head < w.part.trim.expiring {
+		if due > now && head < w.part.trim.expiring && !sh.limits.KeepExpired {
 			due = min(due, w.expiry(head, &w.head))
 		}
 		var n int64
@@ -81,7 +81,7 @@ func (w *window) expiry(offset int64, memo *headMemo) int64 {
 	if v == nil {
 		return never // delivery reports the error
 	}
-	*memo = headMemo{offset, expiryOf(v, w.part.topic.shard.restores)}
+	*memo = headMemo{offset, ExpiryOf(v, w.part.topic.shard.restores, false)}
 	return memo.expires
 }
 
@@ -113,8 +113,9 @@ func (w *window) releasePeek() {
 	}
 }
 
-// expiryOf returns the expiry time in a record's header, postponed by the restores since its TTL began.
-func expiryOf(v *record.View, restores kernel.Restores) int64 {
+// ExpiryOf returns the expiry time in a record's header, postponed by the restores since its TTL began.
+// It is in Unix milliseconds, and math.MaxInt64 if the record has none. keepExpired is that of kernel.Limits.
+func ExpiryOf(v *record.View, restores kernel.Restores, keepExpired bool) int64 {
 	if !v.IsBrokerEncoded() || v.HeaderCount() == 0 {
 		return never
 	}
@@ -126,9 +127,13 @@ func expiryOf(v *record.View, restores kernel.Restores) int64 {
 	if err != nil {
 		return never
 	}
-	if len(restores) > 0 {
+	if len(restores) > 0 || keepExpired {
 		value, _ = v.Header(kernel.HeaderTTL)
-		if ttl, err := strconv.ParseInt(string(value), 10, 64); err == nil {
+		switch ttl, err := strconv.ParseInt(string(value), 10, 64); {
+		case err != nil:
+		case keepExpired:
+			return never
+		default:
 			at = restores.Since(at-ttl) + ttl
 		}
 	}
@@ -183,7 +188,7 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 	if v.Offset < l.below {
 		return true
 	}
-	at := expiryOf(v, s.restores)
+	at := ExpiryOf(v, s.restores, l.share.limits.KeepExpired)
 	if at == never {
 		return false
 	}
@@ -285,5 +290,5 @@ func (sh *shareGroup) mayExpire(w *window) bool {
 			return true
 		}
 	}
-	return sh.limits.MessageTTL >= 0 || w.part.trim.expiring > w.AckFloor()
+	return sh.limits.MessageTTL >= 0 || w.part.trim.expiring > w.AckFloor() && !sh.limits.KeepExpired
 }

@@ -137,7 +137,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 			return false, err
 		}
 	}
-	old, _, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
 		next := spec
 		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
 		if old == nil {
@@ -149,6 +149,9 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next.Stopped = next.Stopped || next.LacksPassword()
 		return &next, next.inherit(old)
 	})
+	if err == nil && stored.Warning != "" {
+		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Msg("changed the source of a shovel; " + stored.Warning)
+	}
 	return old == nil, err
 }
 

@@ -2,6 +2,7 @@ package shovel
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -21,6 +22,11 @@ func (e *Endpoint) collects() bool { return e.Exchange != nil || e.Protocol == M
 // sameQueue reports whether two sources in this cluster that collect messages do so in one queue.
 func (e *Endpoint) sameQueue(other *Endpoint) bool {
 	return e.collects() && other.collects() && !e.Remote() && !other.Remote() && e.Tenant == other.Tenant && e.Topic == other.Topic
+}
+
+// sameSession reports whether other reads the queue or session in which a remote source collects messages.
+func (e *Endpoint) sameSession(other *Endpoint) bool {
+	return other.Remote() && other.collects() && e.Protocol == other.Protocol && e.broker() == other.broker()
 }
 
 // sources returns the shovel itself, and a copy for each former source.
@@ -54,6 +60,9 @@ func (s *Spec) inherit(old *Spec) error {
 	case !e.collects():
 	case e.Remote():
 		s.Cancelled = append(s.Cancelled, e.subscription())
+		if !e.sameSession(&s.Source) {
+			s.Warning = fmt.Sprintf("messages that the former source has collected stay at %s until its queue or session expires; set that source again to move them", Redact(e.URIs[0]))
+		}
 	default:
 		s.Former = append(s.Former, e)
 	}

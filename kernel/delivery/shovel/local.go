@@ -18,7 +18,7 @@ import (
 // filter, the shovel declares a queue of its own, which is deleted with it.
 
 // ownPrefix begins the name of such a queue.
-const ownPrefix = "shovel."
+const ownPrefix = metacache.ShovelPrefix
 
 // ownName returns the name of such a queue or share group.
 func ownName(spec *Spec) string { return ownPrefix + spec.nameIn(spec.Source.Tenant) }

@@ -72,21 +72,8 @@ func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 		}
 		return t.toExchange(m, token, false)
 	})
-	for _, m := range batch {
-		if errors.Is(m.Err, kernel.ErrQueueFull) {
-			t.refuseIfTooLarge(m)
-		}
-	}
+	RefuseTooLarge(t.s.cfg.View, t.client, batch)
 	return err
-}
-
-// refuseIfTooLarge looks at a message that a queue behind an exchange has rejected as if it were full.
-func (t *localTarget) refuseIfTooLarge(m *Message) {
-	for _, q := range t.s.boundedBehind(t.client, m.Exchange, m.Key) {
-		if err := q.checkSize(int64(len(m.View.Value))); err != nil {
-			m.Err = Refusal(err)
-		}
-	}
 }
 
 // Close implements Target.
@@ -198,7 +185,7 @@ func (t *localTarget) restoreAddress(m *Message) {
 // reserve takes room for a message within a queue's length limits. A queue would otherwise drop its
 // oldest messages, or dead-letter each attempt. g may be nil.
 func (t *localTarget) reserve(ctx context.Context, topic *kernel.Topic, g *catalog.ShareGroup, size int64) error {
-	q, ok := t.s.bounded(topic, g, t.spec.WaitForRoom)
+	q, ok := bounded(t.s.cfg.View, topic, g, t.spec.WaitForRoom)
 	if !ok {
 		return nil
 	}

@@ -23,6 +23,7 @@ type Message struct {
 	Receipt    any   // what else the source needs to settle it
 	Invalid    error // if set, the message cannot be published anywhere
 	Omit       bool  // settle it without publishing it
+	Missed     int64 // records before it that the source deleted before the shovel had read them
 
 	// Exchange and Key are the destination, which is set before Target.Send. Key is the routing
 	// key, the name of the queue or topic, or the MQTT topic name.
@@ -138,10 +139,7 @@ func copyRecord(r *kernel.Record, v *kernel.View) {
 		case kernel.HeaderDeath:
 			value = EndCycle(value)
 		case kernel.HeaderExpiresAt:
-			stated, _ := v.Header(kernel.HeaderTTL)
-			if ttl, err := strconv.ParseInt(string(stated), 10, 64); err == nil {
-				value = strconv.AppendInt(nil, kernel.Millis()+ttl, 10)
-			}
+			value = RestartTTL(v, value)
 		}
 		addHeader(r, name, value)
 	}
@@ -160,14 +158,15 @@ func EndCycle(value []byte) []byte {
 	return kernel.AppendDeaths(nil, deaths)
 }
 
-// hasExpired reports whether the deadline of a record has passed.
-func hasExpired(v *kernel.View) bool {
-	value, ok := reserved(v, kernel.HeaderExpiresAt)
-	if !ok {
-		return false
+// RestartTTL returns the value of the kernel.HeaderExpiresAt of v for a message that is published again.
+// An AMQP expiration starts again, and an MQTT expiry interval goes on.
+func RestartTTL(v *kernel.View, value []byte) []byte {
+	stated, _ := v.Header(kernel.HeaderTTL)
+	ttl, err := strconv.ParseInt(string(stated), 10, 64)
+	if err != nil {
+		return value
 	}
-	at, err := strconv.ParseInt(string(value), 10, 64)
-	return err == nil && at <= kernel.Millis()
+	return strconv.AppendInt(nil, kernel.Millis()+ttl, 10)
 }
 
 // setText sets an application header of a record that the broker encodes.

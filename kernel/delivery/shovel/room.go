@@ -2,11 +2,13 @@ package shovel
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -20,11 +22,11 @@ type boundedQueue struct {
 
 // bounded returns a queue if it has limits at which it refuses messages or, with waitForRoom, drops
 // its oldest ones. g may be nil.
-func (s *Service) bounded(topic *kernel.Topic, g *catalog.ShareGroup, waitForRoom bool) (boundedQueue, bool) {
+func bounded(view *metacache.View, topic *kernel.Topic, g *catalog.ShareGroup, waitForRoom bool) (boundedQueue, bool) {
 	if g == nil {
 		return boundedQueue{}, false
 	}
-	limits := s.cfg.View.Limits(topic, g)
+	limits := view.Limits(topic, g)
 	if limits == nil || limits.MaxLength < 0 && limits.MaxBytes < 0 || limits.Overflow == kernel.DropHead && !waitForRoom {
 		return boundedQueue{}, false
 	}
@@ -32,20 +34,35 @@ func (s *Service) bounded(topic *kernel.Topic, g *catalog.ShareGroup, waitForRoo
 }
 
 // boundedBehind returns the bounded queues to which an exchange routes every message with a key.
-func (s *Service) boundedBehind(c *topology.Client, exchange, key string) (list []boundedQueue) {
+func boundedBehind(view *metacache.View, c *topology.Client, exchange, key string) (list []boundedQueue) {
 	var m routing.Match
 	c.Tenant().Table().Route(&m, exchange, &routing.Message{Key: key})
 	if m.Dynamic {
 		return nil
 	}
 	for _, t := range m.Topics {
-		s.cfg.View.State().ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
-			if q, ok := s.bounded(t.Topic, g, false); ok && t.Kind == kernel.Plain {
+		view.State().ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
+			if q, ok := bounded(view, t.Topic, g, false); ok && t.Kind == kernel.Plain {
 				list = append(list, q)
 			}
 		})
 	}
 	return list
+}
+
+// RefuseTooLarge looks at the messages that a queue behind an exchange has rejected as if it were full.
+// Those that would not fit into the empty queue get a refusal. c is the client that published them.
+func RefuseTooLarge(view *metacache.View, c *topology.Client, batch []*Message) {
+	for _, m := range batch {
+		if !errors.Is(m.Err, kernel.ErrQueueFull) {
+			continue
+		}
+		for _, q := range boundedBehind(view, c, m.Exchange, m.Key) {
+			if err := q.checkSize(int64(len(m.View.Value))); err != nil {
+				m.Err = Refusal(err)
+			}
+		}
+	}
 }
 
 // checkSize returns CodeTooLarge if a payload does not fit even into the empty queue.
@@ -110,7 +127,7 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 	}
 	if e.Queue != "" || e.Protocol == Kafka {
 		topic, g := findQueue(s.cfg.View.State(), e.Tenant, e.Queue+e.Topic)
-		if q, ok := s.bounded(topic, g, spec.WaitForRoom); ok {
+		if q, ok := bounded(s.cfg.View, topic, g, spec.WaitForRoom); ok {
 			queues = append(queues, q)
 		}
 		return queues, true, nil
@@ -121,11 +138,11 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 			return nil, false, topology.NoExchange(e.Tenant, *e.Exchange)
 		}
 		if e.Key != nil || x.Type == kernel.Fanout {
-			return s.boundedBehind(c, *e.Exchange, orElse(e.Key, "")), true, nil
+			return boundedBehind(s.cfg.View, c, *e.Exchange, orElse(e.Key, "")), true, nil
 		}
 	}
 	if !sample.GetRefused() {
 		return nil, false, nil
 	}
-	return s.boundedBehind(c, orElse(e.Exchange, string(sample.Exchange)), orElse(e.Key, string(sample.Key))), sample.Waiting, nil
+	return boundedBehind(s.cfg.View, c, orElse(e.Exchange, string(sample.Exchange)), orElse(e.Key, string(sample.Key))), sample.Waiting, nil
 }

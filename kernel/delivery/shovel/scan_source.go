@@ -26,6 +26,7 @@ type scanSource struct {
 	topic    *kernel.Topic
 	revision uint64
 	match    func(*kernel.View) bool
+	expired  func(*kernel.View) bool
 	end      map[int32]int64
 	read     map[int32]int64 // the next offset to examine
 
@@ -117,7 +118,7 @@ func (s *scanSource) omitTaken(batch []*Message) error {
 		return err
 	}
 	for i, m := range batch {
-		m.Omit = m.Omit || !available[i] || hasExpired(cmp.Or(m.received, m.View))
+		m.Omit = m.Omit || !available[i] || s.expired(cmp.Or(m.received, m.View))
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -251,6 +252,10 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	}
 	scan := &scanSource{groups: t.s.cfg.Groups, locks: &t.s.moves, leader: t.leader, id: id, topic: topic, revision: state.Revision()}
 	scan.match = func(*kernel.View) bool { return true }
+	limits, restores := t.s.cfg.View.Limits(topic, g), state.Restores()
+	scan.expired = func(v *kernel.View) bool {
+		return store.ExpiryOf(v, restores, limits != nil && limits.KeepExpired) <= kernel.Millis()
+	}
 	if t.spec.Filter != nil {
 		f, err := predicate.Compile(*t.spec.Filter)
 		if err != nil {
@@ -341,6 +346,10 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 	var n [numOutcomes]uint64
 	var refusal []byte
 	for _, m := range batch {
+		if m.Missed > 0 {
+			t.s.cfg.Discards.Add(kernel.DiscardRetention, m.Missed, kernel.DiscardSource{Tenant: t.spec.Tenant, Client: ownPrefix + t.spec.Name, Topic: m.Topic})
+			refusal = fmt.Appendf(refusal[:0], "partition %d: the source deleted %d offsets below %d before the shovel had read them", m.Partition, m.Missed, m.Offset)
+		}
 		switch {
 		case m.looped:
 			n[outcomeLooped]++

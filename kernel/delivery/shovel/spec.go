@@ -132,6 +132,8 @@ type Spec struct {
 	Former []Endpoint `json:"former,omitempty"`
 	// Cancelled are earlier subscriptions at other brokers, which a remote source must remove.
 	Cancelled []Subscription `json:"cancelled,omitempty"`
+	// Warning says what the latest edit has left behind at another broker.
+	Warning string `json:"warning,omitempty"`
 
 	encoded []byte // the catalog value that it was decoded from
 }

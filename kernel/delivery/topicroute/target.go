@@ -43,7 +43,11 @@ type routeTarget struct {
 
 // Send implements shovel.Target.
 func (t *routeTarget) Send(ctx context.Context, batch []*shovel.Message) error {
-	return t.confirms.Send(ctx, batch, t.publish)
+	err := t.confirms.Send(ctx, batch, t.publish)
+	if t.route.ToExchange {
+		shovel.RefuseTooLarge(t.s.cfg.View, t.client, batch)
+	}
+	return err
 }
 
 // Close implements shovel.Target.
@@ -55,6 +59,7 @@ func (t *routeTarget) publish(m *shovel.Message, token uint64) error {
 	case err != nil:
 		return shovel.Refusal(err)
 	case t.route.ToExchange:
+		m.Exchange, m.Key = t.route.Exchange, address
 		var matched int
 		if matched, err = t.publisher.ToExchange(t.route.Exchange, address, &t.record, opt, token); err == nil && matched == 0 {
 			err = shovel.ErrUnroutable
@@ -102,6 +107,8 @@ func (t *routeTarget) convert(v *kernel.View) (address string, opt kernel.Publis
 			continue
 		case name == kernel.HeaderDeath:
 			value = shovel.EndCycle(value)
+		case name == kernel.HeaderExpiresAt:
+			value = shovel.RestartTTL(v, value)
 		case name == kernel.HeaderTable:
 			opt.Fields = fieldtable.FieldsOf(value)
 		case name == headerRouted:

@@ -1,6 +1,8 @@
 package metacache
 
 import (
+	"strings"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
@@ -46,9 +48,28 @@ func queueOf(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
 // is not a queue.
 func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.ShareGroup) policy.Effective {
 	if q := queueOf(topic, g); q != nil {
-		return t.Policies().Queue(QueueName(g.Address), q.Type)
+		return queuePolicies(t.Policies(), topic, g, q)
 	}
 	return policy.Effective{}
+}
+
+// ShovelPrefix begins the name of a queue or share group that a shovel declares to read its source.
+const ShovelPrefix = "shovel."
+
+// copiesLog reports whether a route or a shovel copies topic t through g. It must get every record that
+// the topic's other readers get.
+func copiesLog(t *kernel.Topic, g *catalog.ShareGroup) bool {
+	return g.Route != nil || t.Kind == kernel.Plain && !g.Address.IsOwn() && strings.HasPrefix(g.Address.Group, ShovelPrefix)
+}
+
+// queuePolicies returns the policies of a share group that is declared as q. A policy for all queues
+// must not shorten the copy of a log, so only the operator's applies to it.
+func queuePolicies(all *policy.Set, t *kernel.Topic, g *catalog.ShareGroup, q *kernel.Queue) policy.Effective {
+	effective := all.Queue(QueueName(g.Address), q.Type)
+	if copiesLog(t, g) {
+		effective.Policy = nil
+	}
+	return effective
 }
 
 // policies returns a tenant's policies. The nil set of a missing tenant is empty.
@@ -81,7 +102,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 		l.DeadLetterKey = p.DeadLetterKey
 		l.DeadLetterAuthor = p.DeadLetterAuthor
 	case q != nil:
-		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(q)
+		l = queuePolicies(v.policies(t.Tenant), t, g, q).Limits(q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound
 		}
@@ -90,7 +111,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 		l.Retry = p.Retry
 		l.OrderBy = p.OrderBy
 	}
-	l.Paused = g.Paused
+	l.Paused, l.KeepExpired = g.Paused, copiesLog(t, g)
 	if l == kernel.NoLimits() {
 		return nil
 	}
