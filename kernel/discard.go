@@ -41,6 +41,8 @@ const (
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
 	DiscardUnreachable                         // the node of a live subscriber or exclusive queue was unreachable
 	DiscardLost                                // an operator accepted the loss of its segment
+	DiscardPublishDenied                       // an MQTT 3 publish without permission was acknowledged
+	DiscardReadDenied                          // it matched a subscription whose user may not read its topic
 	numDiscardReasons
 )
 
@@ -55,6 +57,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardDuplicate:     {"duplicate", ""},
 	DiscardCompacted:     {"compacted", ""},
 	DiscardNoSubscribers: {"no_subscribers", ""},
+	DiscardReadDenied:    {"read_denied", ""},
 
 	DiscardUnroutable:     {"unroutable", "no queue matches the routing key and the publish is not mandatory"},
 	DiscardDeliveryLimit:  {"delivery_limit", "delivery limit (x-delivery-limit or share.delivery.count.limit) reached and the queue has no dead-letter exchange"},
@@ -65,6 +68,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardSlowSubscriber: {"slow_subscriber", "subscriber buffer is full (mqtt.subscriber_buffer, memory.mqtt_out)"},
 	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
+	DiscardPublishDenied:  {"publish_denied", "the user may not publish to the topic, which MQTT 3 cannot report"},
 	DiscardWill:           {"will_failed", "failed to publish a will"},
 	DiscardDelayed:        {"delayed_failed", "the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
 	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},

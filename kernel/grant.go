@@ -71,6 +71,7 @@ type Rule struct {
 	Tenant                 string
 	Configure, Write, Read string
 	Topics                 []TopicRule
+	MQTT                   []MQTTRule // if there are any, they restrict as an MQTTPermission does
 }
 
 // TopicRule is a Rule's TopicPermission for one exchange, or for AnyExchange.

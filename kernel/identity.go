@@ -15,6 +15,9 @@ func (id ConnectionID) Process() ProcessID { return ProcessID(id >> 32) }
 // "kafka"). The kernel never branches on it.
 type Protocol string
 
+// ProtocolMQTT is the only protocol in which MQTT rules know a client ID.
+const ProtocolMQTT Protocol = "mqtt"
+
 // Identity is a connection's authenticated user and tenant.
 type Identity struct {
 	User      string // see ExternalUser for an external identity

@@ -5,7 +5,7 @@ import "github.com/trivium-mq/trivium/kernel"
 // NewRules converts rules.
 func NewRules(rules []kernel.Rule) (list []*Rule) {
 	for _, r := range rules {
-		m := &Rule{Tenant: []byte(r.Tenant), Configure: []byte(r.Configure), Write: []byte(r.Write), Read: []byte(r.Read)}
+		m := &Rule{Tenant: []byte(r.Tenant), Configure: []byte(r.Configure), Write: []byte(r.Write), Read: []byte(r.Read), Mqtt: NewMQTTRules(r.MQTT)}
 		for _, t := range r.Topics {
 			m.Topics = append(m.Topics, &TopicRule{Exchange: []byte(t.Exchange), Write: []byte(t.Write), Read: []byte(t.Read)})
 		}
@@ -17,11 +17,27 @@ func NewRules(rules []kernel.Rule) (list []*Rule) {
 // KernelRules is the inverse of NewRules.
 func KernelRules(list []*Rule) (rules []kernel.Rule) {
 	for _, m := range list {
-		r := kernel.Rule{Tenant: string(m.Tenant), Configure: string(m.Configure), Write: string(m.Write), Read: string(m.Read)}
+		r := kernel.Rule{Tenant: string(m.Tenant), Configure: string(m.Configure), Write: string(m.Write), Read: string(m.Read), MQTT: KernelMQTTRules(m.Mqtt)}
 		for _, t := range m.Topics {
 			r.Topics = append(r.Topics, kernel.TopicRule{Exchange: string(t.Exchange), Write: string(t.Write), Read: string(t.Read)})
 		}
 		rules = append(rules, r)
+	}
+	return rules
+}
+
+// NewMQTTRules converts MQTT rules.
+func NewMQTTRules(rules []kernel.MQTTRule) (list []*MqttRule) {
+	for _, r := range rules {
+		list = append(list, &MqttRule{Deny: r.Deny, Actions: uint32(r.Actions), Filter: []byte(r.Filter), Except: convertNames[[]byte](r.Except)})
+	}
+	return list
+}
+
+// KernelMQTTRules is the inverse of NewMQTTRules.
+func KernelMQTTRules(list []*MqttRule) (rules []kernel.MQTTRule) {
+	for _, m := range list {
+		rules = append(rules, kernel.MQTTRule{Deny: m.Deny, Actions: kernel.Actions(m.Actions), Filter: string(m.Filter), Except: convertNames[string](m.Except)})
 	}
 	return rules
 }

@@ -380,6 +380,7 @@ type Rule struct {
 	Write         []byte                 `protobuf:"bytes,3,opt,name=write,proto3" json:"write,omitempty"`
 	Read          []byte                 `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	Topics        []*TopicRule           `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`
+	Mqtt          []*MqttRule            `protobuf:"bytes,6,rep,name=mqtt,proto3" json:"mqtt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -449,6 +450,82 @@ func (x *Rule) GetTopics() []*TopicRule {
 	return nil
 }
 
+func (x *Rule) GetMqtt() []*MqttRule {
+	if x != nil {
+		return x.Mqtt
+	}
+	return nil
+}
+
+// MqttRule allows or denies reading or writing the MQTT topics that match a filter.
+type MqttRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Deny          bool                   `protobuf:"varint,1,opt,name=deny,proto3" json:"deny,omitempty"`
+	Actions       uint32                 `protobuf:"varint,2,opt,name=actions,proto3" json:"actions,omitempty"` // 2 for write, plus 4 for read
+	Filter        []byte                 `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
+	Except        [][]byte               `protobuf:"bytes,4,rep,name=except,proto3" json:"except,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MqttRule) Reset() {
+	*x = MqttRule{}
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MqttRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MqttRule) ProtoMessage() {}
+
+func (x *MqttRule) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MqttRule.ProtoReflect.Descriptor instead.
+func (*MqttRule) Descriptor() ([]byte, []int) {
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *MqttRule) GetDeny() bool {
+	if x != nil {
+		return x.Deny
+	}
+	return false
+}
+
+func (x *MqttRule) GetActions() uint32 {
+	if x != nil {
+		return x.Actions
+	}
+	return 0
+}
+
+func (x *MqttRule) GetFilter() []byte {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *MqttRule) GetExcept() [][]byte {
+	if x != nil {
+		return x.Except
+	}
+	return nil
+}
+
 // TopicRule restricts the routing keys of a Rule at an exchange.
 type TopicRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -461,7 +538,7 @@ type TopicRule struct {
 
 func (x *TopicRule) Reset() {
 	*x = TopicRule{}
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -473,7 +550,7 @@ func (x *TopicRule) String() string {
 func (*TopicRule) ProtoMessage() {}
 
 func (x *TopicRule) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -486,7 +563,7 @@ func (x *TopicRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRule.ProtoReflect.Descriptor instead.
 func (*TopicRule) Descriptor() ([]byte, []int) {
-	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{7}
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TopicRule) GetExchange() []byte {
@@ -526,7 +603,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -538,7 +615,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -551,7 +628,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{8}
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Grant) GetRoles() [][]byte {
@@ -632,13 +709,19 @@ const file_kernel_kernelpb_kernel_proto_rawDesc = "" +
 	"\x06Header\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\x99\x01\n" +
+	"\x06_value\"\xc7\x01\n" +
 	"\x04Rule\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1c\n" +
 	"\tconfigure\x18\x02 \x01(\fR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x03 \x01(\fR\x05write\x12\x12\n" +
 	"\x04read\x18\x04 \x01(\fR\x04read\x121\n" +
-	"\x06topics\x18\x05 \x03(\v2\x19.trivium.kernel.TopicRuleR\x06topics\"Q\n" +
+	"\x06topics\x18\x05 \x03(\v2\x19.trivium.kernel.TopicRuleR\x06topics\x12,\n" +
+	"\x04mqtt\x18\x06 \x03(\v2\x18.trivium.kernel.MqttRuleR\x04mqtt\"h\n" +
+	"\bMqttRule\x12\x12\n" +
+	"\x04deny\x18\x01 \x01(\bR\x04deny\x12\x18\n" +
+	"\aactions\x18\x02 \x01(\rR\aactions\x12\x16\n" +
+	"\x06filter\x18\x03 \x01(\fR\x06filter\x12\x16\n" +
+	"\x06except\x18\x04 \x03(\fR\x06except\"Q\n" +
 	"\tTopicRule\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\fR\x05write\x12\x12\n" +
@@ -666,7 +749,7 @@ func file_kernel_kernelpb_kernel_proto_rawDescGZIP() []byte {
 	return file_kernel_kernelpb_kernel_proto_rawDescData
 }
 
-var file_kernel_kernelpb_kernel_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_kernel_kernelpb_kernel_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_kernel_kernelpb_kernel_proto_goTypes = []any{
 	(*Error)(nil),             // 0: trivium.kernel.Error
 	(*Empty)(nil),             // 1: trivium.kernel.Empty
@@ -675,18 +758,20 @@ var file_kernel_kernelpb_kernel_proto_goTypes = []any{
 	(*Record)(nil),            // 4: trivium.kernel.Record
 	(*Header)(nil),            // 5: trivium.kernel.Header
 	(*Rule)(nil),              // 6: trivium.kernel.Rule
-	(*TopicRule)(nil),         // 7: trivium.kernel.TopicRule
-	(*Grant)(nil),             // 8: trivium.kernel.Grant
+	(*MqttRule)(nil),          // 7: trivium.kernel.MqttRule
+	(*TopicRule)(nil),         // 8: trivium.kernel.TopicRule
+	(*Grant)(nil),             // 9: trivium.kernel.Grant
 }
 var file_kernel_kernelpb_kernel_proto_depIdxs = []int32{
 	5, // 0: trivium.kernel.Record.headers:type_name -> trivium.kernel.Header
-	7, // 1: trivium.kernel.Rule.topics:type_name -> trivium.kernel.TopicRule
-	6, // 2: trivium.kernel.Grant.rules:type_name -> trivium.kernel.Rule
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	8, // 1: trivium.kernel.Rule.topics:type_name -> trivium.kernel.TopicRule
+	7, // 2: trivium.kernel.Rule.mqtt:type_name -> trivium.kernel.MqttRule
+	6, // 3: trivium.kernel.Grant.rules:type_name -> trivium.kernel.Rule
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_kernel_kernelpb_kernel_proto_init() }
@@ -702,7 +787,7 @@ func file_kernel_kernelpb_kernel_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_kernelpb_kernel_proto_rawDesc), len(file_kernel_kernelpb_kernel_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -35,6 +35,13 @@ type PutTopicPermission struct{ Permission kernel.TopicPermission }
 // permissions are not an error.
 type DropTopicPermission struct{ Tenant, User, Exchange string }
 
+// PutMQTTPermission sets a user's MQTT rules in a tenant. It fails with CodeNotFound if either is
+// missing.
+type PutMQTTPermission struct{ Permission kernel.MQTTPermission }
+
+// DropMQTTPermission removes a user's MQTT rules in a tenant. Missing rules are not an error.
+type DropMQTTPermission struct{ Tenant, User string }
+
 func (op PutTenant) apply(s *State, res *Result) error {
 	t := op.Tenant
 	if old, ok := s.Tenant(t.Name); ok {
@@ -72,8 +79,7 @@ func (op DropUser) apply(s *State, res *Result) error {
 	return remove(&s.users, op.Name, op, res)
 }
 
-// dropPermissions drops the permissions and topic permissions of the matching users under a
-// key prefix.
+// dropPermissions drops all kinds of permissions of the matching users under a key prefix.
 func (s *State) dropPermissions(prefix string, res *Result, match func(user string) bool) {
 	each(s.permissions, prefix, func(p *kernel.Permission) {
 		if match(p.User) {
@@ -83,6 +89,11 @@ func (s *State) dropPermissions(prefix string, res *Result, match func(user stri
 	each(s.topicPermissions, prefix, func(p *kernel.TopicPermission) {
 		if match(p.User) {
 			_ = DropTopicPermission{p.Tenant, p.User, p.Exchange}.apply(s, res)
+		}
+	})
+	each(s.mqttPermissions, prefix, func(p *kernel.MQTTPermission) {
+		if match(p.User) {
+			_ = DropMQTTPermission{p.Tenant, p.User}.apply(s, res)
 		}
 	})
 }
@@ -124,6 +135,19 @@ func (op DropTopicPermission) apply(s *State, res *Result) error {
 	return remove(&s.topicPermissions, join(op.Tenant, op.User, op.Exchange), op, res)
 }
 
+func (op PutMQTTPermission) apply(s *State, res *Result) error {
+	p := op.Permission
+	if err := s.checkTenantAndUser(p.Tenant, p.User); err != nil {
+		return err
+	}
+	s.mqttPermissions = s.mqttPermissions.Put(join(p.Tenant, p.User), &p)
+	return res.changed(op)
+}
+
+func (op DropMQTTPermission) apply(s *State, res *Result) error {
+	return remove(&s.mqttPermissions, join(op.Tenant, op.User), op, res)
+}
+
 // Tenant returns a tenant by name.
 func (s *State) Tenant(name string) (*kernel.Tenant, bool) { return s.tenants.Get(name) }
 
@@ -156,6 +180,11 @@ func (s *State) TopicPermission(tenant, user, exchange string) (*kernel.TopicPer
 	return s.topicPermissions.Get(join(tenant, user, exchange))
 }
 
+// MQTTPermission returns a user's MQTT rules in a tenant.
+func (s *State) MQTTPermission(tenant, user string) (*kernel.MQTTPermission, bool) {
+	return s.mqttPermissions.Get(join(tenant, user))
+}
+
 // Tenants calls fn for every tenant, by name.
 func (s *State) Tenants(fn func(*kernel.Tenant)) { s.tenants.Each(fn) }
 
@@ -168,6 +197,9 @@ func (s *State) Permissions(fn func(*kernel.Permission)) { s.permissions.Each(fn
 // TopicPermissions calls fn for all topic permissions, by tenant, user and
 // exchange.
 func (s *State) TopicPermissions(fn func(*kernel.TopicPermission)) { s.topicPermissions.Each(fn) }
+
+// MQTTPermissions calls fn for all users' MQTT rules, by tenant and user.
+func (s *State) MQTTPermissions(fn func(*kernel.MQTTPermission)) { s.mqttPermissions.Each(fn) }
 
 // Unclaimed reports whether the catalog is new: it has no users and no tenants.
 func (s *State) Unclaimed() bool { return s.tenants.Len() == 0 && s.users.Len() == 0 }

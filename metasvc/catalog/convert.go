@@ -56,6 +56,12 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_PutPermission{PutPermission: encodePermission(&op.Permission)}
 	case DropPermission:
 		m.Op = &pb.Op_DropPermission{DropPermission: &pb.Permission{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
+	case PutMQTTPermission:
+		m.Op = &pb.Op_PutMqttPermission{PutMqttPermission: &pb.MqttPermission{
+			Tenant: []byte(op.Permission.Tenant), User: []byte(op.Permission.User), Rules: kernelpb.NewMQTTRules(op.Permission.Rules),
+		}}
+	case DropMQTTPermission:
+		m.Op = &pb.Op_DropMqttPermission{DropMqttPermission: &pb.MqttPermission{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
 	case PutTopicPermission:
 		m.Op = &pb.Op_PutTopicPermission{PutTopicPermission: encodeTopicPermission(&op.Permission)}
 	case DropTopicPermission:
@@ -147,6 +153,11 @@ func decodeOp(m *pb.Op) Op {
 		return PutPermission{decodePermission(m.PutPermission)}
 	case *pb.Op_DropPermission:
 		return DropPermission{string(m.DropPermission.Tenant), string(m.DropPermission.User)}
+	case *pb.Op_PutMqttPermission:
+		p := m.PutMqttPermission
+		return PutMQTTPermission{kernel.MQTTPermission{Tenant: string(p.Tenant), User: string(p.User), Rules: kernelpb.KernelMQTTRules(p.Rules)}}
+	case *pb.Op_DropMqttPermission:
+		return DropMQTTPermission{string(m.DropMqttPermission.Tenant), string(m.DropMqttPermission.User)}
 	case *pb.Op_PutTopicPermission:
 		return PutTopicPermission{decodeTopicPermission(m.PutTopicPermission)}
 	case *pb.Op_DropTopicPermission:

@@ -263,6 +263,8 @@ type Op struct {
 	//	*Op_PutRole
 	//	*Op_DropRole
 	//	*Op_PutRevocation
+	//	*Op_PutMqttPermission
+	//	*Op_DropMqttPermission
 	//	*Op_PutNode
 	//	*Op_DrainNode
 	//	*Op_LeaveNode
@@ -564,6 +566,24 @@ func (x *Op) GetPutRevocation() *Revocation {
 	return nil
 }
 
+func (x *Op) GetPutMqttPermission() *MqttPermission {
+	if x != nil {
+		if x, ok := x.Op.(*Op_PutMqttPermission); ok {
+			return x.PutMqttPermission
+		}
+	}
+	return nil
+}
+
+func (x *Op) GetDropMqttPermission() *MqttPermission {
+	if x != nil {
+		if x, ok := x.Op.(*Op_DropMqttPermission); ok {
+			return x.DropMqttPermission
+		}
+	}
+	return nil
+}
+
 func (x *Op) GetPutNode() *Node {
 	if x != nil {
 		if x, ok := x.Op.(*Op_PutNode); ok {
@@ -809,6 +829,14 @@ type Op_PutRevocation struct {
 	PutRevocation *Revocation `protobuf:"bytes,32,opt,name=put_revocation,json=putRevocation,proto3,oneof"`
 }
 
+type Op_PutMqttPermission struct {
+	PutMqttPermission *MqttPermission `protobuf:"bytes,33,opt,name=put_mqtt_permission,json=putMqttPermission,proto3,oneof"`
+}
+
+type Op_DropMqttPermission struct {
+	DropMqttPermission *MqttPermission `protobuf:"bytes,34,opt,name=drop_mqtt_permission,json=dropMqttPermission,proto3,oneof"` // without the rules
+}
+
 type Op_PutNode struct {
 	PutNode *Node `protobuf:"bytes,40,opt,name=put_node,json=putNode,proto3,oneof"`
 }
@@ -919,6 +947,10 @@ func (*Op_PutRole) isOp_Op() {}
 func (*Op_DropRole) isOp_Op() {}
 
 func (*Op_PutRevocation) isOp_Op() {}
+
+func (*Op_PutMqttPermission) isOp_Op() {}
+
+func (*Op_DropMqttPermission) isOp_Op() {}
 
 func (*Op_PutNode) isOp_Op() {}
 
@@ -2617,6 +2649,66 @@ func (x *Permission) GetRead() []byte {
 	return nil
 }
 
+type MqttPermission struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	User          []byte                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	Rules         []*kernelpb.MqttRule   `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MqttPermission) Reset() {
+	*x = MqttPermission{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MqttPermission) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MqttPermission) ProtoMessage() {}
+
+func (x *MqttPermission) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MqttPermission.ProtoReflect.Descriptor instead.
+func (*MqttPermission) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *MqttPermission) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *MqttPermission) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *MqttPermission) GetRules() []*kernelpb.MqttRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
 type Policy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -2633,7 +2725,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2737,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2750,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Policy) GetTenant() []byte {
@@ -2736,7 +2828,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2840,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2853,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{24}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Node) GetId() []byte {
@@ -2851,7 +2943,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2863,7 +2955,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2876,7 +2968,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Listener) GetName() []byte {
@@ -2904,7 +2996,7 @@ type RemovedNode struct {
 
 func (x *RemovedNode) Reset() {
 	*x = RemovedNode{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +3008,7 @@ func (x *RemovedNode) String() string {
 func (*RemovedNode) ProtoMessage() {}
 
 func (x *RemovedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +3021,7 @@ func (x *RemovedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedNode.ProtoReflect.Descriptor instead.
 func (*RemovedNode) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{26}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemovedNode) GetId() []byte {
@@ -2964,7 +3056,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3068,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3081,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{27}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Process) GetId() uint32 {
@@ -3028,7 +3120,7 @@ type DataGroup struct {
 
 func (x *DataGroup) Reset() {
 	*x = DataGroup{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3040,7 +3132,7 @@ func (x *DataGroup) String() string {
 func (*DataGroup) ProtoMessage() {}
 
 func (x *DataGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3053,7 +3145,7 @@ func (x *DataGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataGroup.ProtoReflect.Descriptor instead.
 func (*DataGroup) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{28}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DataGroup) GetId() uint32 {
@@ -3117,7 +3209,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3221,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3234,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{29}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Settings) GetDataGroups() uint32 {
@@ -3194,7 +3286,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\v2\x1f.trivium.catalog.ClusterVersionR\aversion\"B\n" +
 	"\x0eClusterVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
-	"\arelease\x18\x02 \x01(\fR\arelease\"\xbd\x12\n" +
+	"\arelease\x18\x02 \x01(\fR\arelease\"\xe5\x13\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -3232,7 +3324,9 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"dropPolicy\x122\n" +
 	"\bput_role\x18\x1e \x01(\v2\x15.trivium.catalog.RoleH\x00R\aputRole\x12\x1d\n" +
 	"\tdrop_role\x18\x1f \x01(\fH\x00R\bdropRole\x12D\n" +
-	"\x0eput_revocation\x18  \x01(\v2\x1b.trivium.catalog.RevocationH\x00R\rputRevocation\x122\n" +
+	"\x0eput_revocation\x18  \x01(\v2\x1b.trivium.catalog.RevocationH\x00R\rputRevocation\x12Q\n" +
+	"\x13put_mqtt_permission\x18! \x01(\v2\x1f.trivium.catalog.MqttPermissionH\x00R\x11putMqttPermission\x12S\n" +
+	"\x14drop_mqtt_permission\x18\" \x01(\v2\x1f.trivium.catalog.MqttPermissionH\x00R\x12dropMqttPermission\x122\n" +
 	"\bput_node\x18( \x01(\v2\x15.trivium.catalog.NodeH\x00R\aputNode\x126\n" +
 	"\n" +
 	"drain_node\x18) \x01(\v2\x15.trivium.catalog.NodeH\x00R\tdrainNode\x126\n" +
@@ -3407,7 +3501,11 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bexchange\x18\x03 \x01(\fR\bexchange\x12\x1c\n" +
 	"\tconfigure\x18\x04 \x01(\fR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x05 \x01(\fR\x05write\x12\x12\n" +
-	"\x04read\x18\x06 \x01(\fR\x04read\"\xf4\x01\n" +
+	"\x04read\x18\x06 \x01(\fR\x04read\"l\n" +
+	"\x0eMqttPermission\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\fR\x04user\x12.\n" +
+	"\x05rules\x18\x03 \x03(\v2\x18.trivium.kernel.MqttRuleR\x05rules\"\xf4\x01\n" +
 	"\x06Policy\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -3470,7 +3568,7 @@ func file_metasvc_catalogpb_catalog_proto_rawDescGZIP() []byte {
 	return file_metasvc_catalogpb_catalog_proto_rawDescData
 }
 
-var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: trivium.catalog.Command
 	(*SnapshotHeader)(nil),             // 1: trivium.catalog.SnapshotHeader
@@ -3495,17 +3593,19 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Revocation)(nil),                 // 20: trivium.catalog.Revocation
 	(*ScramKey)(nil),                   // 21: trivium.catalog.ScramKey
 	(*Permission)(nil),                 // 22: trivium.catalog.Permission
-	(*Policy)(nil),                     // 23: trivium.catalog.Policy
-	(*Node)(nil),                       // 24: trivium.catalog.Node
-	(*Listener)(nil),                   // 25: trivium.catalog.Listener
-	(*RemovedNode)(nil),                // 26: trivium.catalog.RemovedNode
-	(*Process)(nil),                    // 27: trivium.catalog.Process
-	(*DataGroup)(nil),                  // 28: trivium.catalog.DataGroup
-	(*Settings)(nil),                   // 29: trivium.catalog.Settings
-	(*kernelpb.Empty)(nil),             // 30: trivium.kernel.Empty
-	(*kernelpb.ShareGroupAddress)(nil), // 31: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Position)(nil),          // 32: trivium.kernel.Position
-	(*kernelpb.Rule)(nil),              // 33: trivium.kernel.Rule
+	(*MqttPermission)(nil),             // 23: trivium.catalog.MqttPermission
+	(*Policy)(nil),                     // 24: trivium.catalog.Policy
+	(*Node)(nil),                       // 25: trivium.catalog.Node
+	(*Listener)(nil),                   // 26: trivium.catalog.Listener
+	(*RemovedNode)(nil),                // 27: trivium.catalog.RemovedNode
+	(*Process)(nil),                    // 28: trivium.catalog.Process
+	(*DataGroup)(nil),                  // 29: trivium.catalog.DataGroup
+	(*Settings)(nil),                   // 30: trivium.catalog.Settings
+	(*kernelpb.Empty)(nil),             // 31: trivium.kernel.Empty
+	(*kernelpb.ShareGroupAddress)(nil), // 32: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Position)(nil),          // 33: trivium.kernel.Position
+	(*kernelpb.Rule)(nil),              // 34: trivium.kernel.Rule
+	(*kernelpb.MqttRule)(nil),          // 35: trivium.kernel.MqttRule
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	3,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -3528,43 +3628,46 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	22, // 17: trivium.catalog.Op.drop_permission:type_name -> trivium.catalog.Permission
 	22, // 18: trivium.catalog.Op.put_topic_permission:type_name -> trivium.catalog.Permission
 	22, // 19: trivium.catalog.Op.drop_topic_permission:type_name -> trivium.catalog.Permission
-	23, // 20: trivium.catalog.Op.put_policy:type_name -> trivium.catalog.Policy
-	23, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
+	24, // 20: trivium.catalog.Op.put_policy:type_name -> trivium.catalog.Policy
+	24, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
 	19, // 22: trivium.catalog.Op.put_role:type_name -> trivium.catalog.Role
 	20, // 23: trivium.catalog.Op.put_revocation:type_name -> trivium.catalog.Revocation
-	24, // 24: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
-	24, // 25: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
-	24, // 26: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
-	30, // 27: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
-	27, // 28: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
-	28, // 29: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	29, // 30: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
-	2,  // 31: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
-	26, // 32: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	27, // 33: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	30, // 34: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
-	5,  // 35: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
-	5,  // 36: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	10, // 37: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	15, // 38: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	11, // 39: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	5,  // 40: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	31, // 41: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	32, // 42: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	11, // 43: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	13, // 44: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	5,  // 45: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
-	16, // 46: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	21, // 47: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	16, // 48: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	33, // 49: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
-	5,  // 50: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	25, // 51: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	23, // 24: trivium.catalog.Op.put_mqtt_permission:type_name -> trivium.catalog.MqttPermission
+	23, // 25: trivium.catalog.Op.drop_mqtt_permission:type_name -> trivium.catalog.MqttPermission
+	25, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
+	25, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
+	25, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
+	31, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
+	28, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
+	29, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
+	30, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
+	2,  // 33: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
+	27, // 34: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	28, // 35: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	31, // 36: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	5,  // 37: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
+	5,  // 38: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
+	10, // 39: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	15, // 40: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	11, // 41: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	5,  // 42: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	32, // 43: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	33, // 44: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	11, // 45: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	13, // 46: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	5,  // 47: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
+	16, // 48: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	21, // 49: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	16, // 50: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	34, // 51: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
+	35, // 52: trivium.catalog.MqttPermission.rules:type_name -> trivium.kernel.MqttRule
+	5,  // 53: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	26, // 54: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -3600,6 +3703,8 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_PutRole)(nil),
 		(*Op_DropRole)(nil),
 		(*Op_PutRevocation)(nil),
+		(*Op_PutMqttPermission)(nil),
+		(*Op_DropMqttPermission)(nil),
 		(*Op_PutNode)(nil),
 		(*Op_DrainNode)(nil),
 		(*Op_LeaveNode)(nil),
@@ -3630,7 +3735,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_catalogpb_catalog_proto_rawDesc), len(file_metasvc_catalogpb_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -244,7 +244,11 @@ func postBinding(toExchange bool) handler {
 		if toExchange {
 			b.Queue = definitions.ExchangeName(b.Queue)
 		}
-		if err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.Bind(c.r.Context(), b) }); err != nil {
+		err = c.withConn(c.args[0], func(conn *broker.Conn) error {
+			b = conn.BindingFor(b)
+			return conn.Bind(c.r.Context(), b)
+		})
+		if err != nil {
 			return err
 		}
 		kind := "q"

@@ -56,6 +56,11 @@ func exportDefinitions(c *call) error {
 			add(describeTopicPermission(&p))
 		}
 	})
+	e.array("mqtt_permissions", func(add func(any)) {
+		for _, p := range c.s.broker.MQTTPermissions() {
+			add(describeMQTTPermission(&p))
+		}
+	})
 	e.roles()
 	e.array("global_parameters", func(add func(any)) {
 		for _, p := range c.s.globalParameters() {

@@ -32,6 +32,9 @@ func listUsersWithoutPermissions(c *call) error {
 	for _, p := range c.s.broker.Permissions() {
 		has[p.User] = true
 	}
+	for _, p := range c.s.broker.MQTTPermissions() {
+		has[p.User] = true
+	}
 	var rows []kernel.User
 	for _, u := range c.s.broker.Users() {
 		if !has[u.Name] && len(u.Roles) == 0 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -565,5 +566,9 @@ func (m *fakeConsumer) wait(t testing.TB, what string, cond func() bool) {
 		}
 	}
 }
+
+func (c *fakeClient) MayReceive(*topology.ReadCheck, string, string) bool { return true }
+
+func (c *fakeClient) IsDeniedName(string) bool { return false }
 
 func (c *fakeClient) Throttle() quota.Throttle { return quota.Throttle{} }

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -41,6 +42,8 @@ type client interface {
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
 	Throttle() quota.Throttle
+	MayReceive(check *topology.ReadCheck, filter, topic string) bool
+	IsDeniedName(topic string) bool
 	Close()
 }
 

@@ -42,6 +42,9 @@ func (c *conn) publish(first byte, body []byte) error {
 	if m.QoS == 0 {
 		if _, err := c.send(topic, m, noToken); err != nil {
 			c.discardPublish(topic, err)
+			if c.server.closeOnDenial && c.isDenial(topic, err) {
+				c.end(wire.NotAuthorized, "publish denied", errPublishFailed)
+			}
 		}
 		return nil // QoS 0 has no ack that could carry the error
 	}
@@ -56,6 +59,8 @@ func (c *conn) publish(first byte, body []byte) error {
 	}
 	matched, err := c.send(topic, m, token)
 	switch {
+	case err != nil && !c.server.closeOnDenial && c.isDenial(topic, err):
+		c.acknowledgeDenial(token, topic, err)
 	case err != nil:
 		c.warnIfLimit(err, "the publish is refused")
 		c.recordRefusal(clientevent.PublishRefused, topic, err)

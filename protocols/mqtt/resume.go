@@ -251,6 +251,10 @@ func (s *sender) resendRecord(d *slot, v *kernel.View) bool {
 // caller holds mu.
 func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 	m, now := s.scratch(), kernel.Millis()
+	if s.withholds(d.subscriber, stringOf(m.topic)) {
+		s.skip(d)
+		return true
+	}
 	fr := s.frameOf(d.subscriber, m)
 	fr.QoS = d.qos
 	fr.ID = d.id

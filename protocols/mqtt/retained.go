@@ -325,7 +325,7 @@ func (s *sender) hasSpace() bool { return !s.closed && s.backlog()+s.heldBytes <
 // retained writes one retained message, with RETAIN set (3.3.1-8). It returns false
 // if it has to wait for the window. mu is held.
 func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) bool {
-	if _, outdated := st.parent.superseded[r.Name]; outdated {
+	if _, outdated := st.parent.superseded[r.Name]; outdated || s.withholds(st.parent, r.Name) {
 		return true
 	}
 	m, f := s.scratch(), st.subscriber

@@ -161,6 +161,10 @@ func (s *sender) ackLocked(pt byte, id uint16, code wire.Code) {
 func (s *sender) deliver(f *subscriber, d *kernel.Delivery, now int64) {
 	m := s.scratch()
 	m.fromView(d.Record, f.topic, s.version == wire.V5)
+	if s.withholds(f, stringOf(m.topic)) {
+		s.settleOnWrite(f, d.Partition, d.Offset)
+		return
+	}
 	if f.awaitsRetained && m.retain {
 		f.supersede(m.topic)
 	}

@@ -8,12 +8,13 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // protocol is the front-end's name in listings and metrics.
-const protocol = "mqtt"
+const protocol = kernel.ProtocolMQTT
 
 const (
 	// maxResumeState limits a session's encoded resumeState in bytes. Deliveries that do not fit
@@ -113,6 +114,9 @@ type Config struct {
 	CertificateFirst bool
 	// ClientIDs restricts the client IDs of all users, administrators included.
 	ClientIDs ClientIDRule
+	// CloseOnDenial closes an MQTT 3 connection that publishes without permission. Otherwise the
+	// message is acknowledged and dropped. MQTT-3.3.5-2 allows both.
+	CloseOnDenial bool
 }
 
 // Server serves MQTT on any number of listeners. Safe for concurrent use.
@@ -128,6 +132,7 @@ type Server struct {
 	// certificateFirst is Config.CertificateFirst.
 	certificateFirst bool
 	clientIDs        ClientIDRule
+	closeOnDenial    bool
 	queued           *listener.Memory // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *listener.Memory // bytes of Limits.InTotal
 
@@ -141,6 +146,7 @@ func NewServer(c Config) *Server {
 	s := newServer(brokerNode{c.Broker}, c.Limits, c.Logger)
 	s.certificateFirst = c.CertificateFirst
 	s.clientIDs = c.ClientIDs
+	s.closeOnDenial = c.CloseOnDenial
 	return s
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -35,6 +36,7 @@ type subscriber struct {
 	// awaitsRetained says that the initial retained messages are not sent yet.
 	awaitsRetained bool
 	superseded     map[string]struct{}
+	readCheck      topology.ReadCheck
 }
 
 func newSubscriber(c *conn, sub kernel.Subscription) *subscriber {
@@ -120,6 +122,9 @@ func (f *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	defer s.unlock()
 	if s.closed || s.overflowed.Load() {
 		s.discardUnsent(f)
+		return true
+	}
+	if s.withholds(f, m.Name) {
 		return true
 	}
 	if f.awaitsRetained && isRetained(m.Record) {

@@ -16,9 +16,6 @@ func (c *conn) convertWill(m *wire.Will) (*kernel.Will, error) {
 		return nil, nil
 	}
 	w := &kernel.Will{Topic: m.Topic, Delay: time.Duration(m.Delay) * time.Second, Retain: m.Retain}
-	if reservedTopic(w.Topic) {
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "topic", w.Topic, "the name is reserved")
-	}
 	in := inbound{will: true, now: c.in.now}
 	in.begin(m.Payload, m.QoS)
 	if m.Retain {

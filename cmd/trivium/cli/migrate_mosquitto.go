@@ -14,13 +14,18 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/mosquitto"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// importBatch is how many users one request imports. Their permissions fit the limit of a body
-// even at the largest size.
-const importBatch = 2000
+const (
+	// importBatch and importBytes limit the users of one request, and the size of their rules.
+	importBatch = 2000
+	importBytes = 2 << 20
+	// noName is the permission that allows no name.
+	noName = "^$"
+)
 
 // mosquittoImport imports a password file and an ACL file.
 type mosquittoImport struct {
@@ -29,7 +34,6 @@ type mosquittoImport struct {
 
 	passwordFile, aclFile, anonymous string
 	noACL, dryRun, replace           bool
-	translator                       mosquitto.Translator
 
 	tenant   string
 	acl      *mosquitto.ACL
@@ -43,16 +47,14 @@ type importedUser struct {
 	Tags  []string `json:"tags"`
 	Roles []string `json:"roles"`
 
-	rules []mosquitto.Rule
-	// own is set if the user gets permissions of its own instead of the role.
-	own bool
+	lines []mosquitto.Rule
+	rules []kernel.MQTTRule // unless it has the role
+	// hadPermissions and hadRules say what an existing user has in the tenant.
+	hadPermissions, hadRules bool
 }
 
 func (a *app) migrateMosquittoCommand() *cobra.Command {
 	m := &mosquittoImport{a: a, problems: make(map[string]bool)}
-	m.translator.Report = func(r mosquitto.Rule, problem string) {
-		m.report("%s:%d: %s: %s", m.aclFile, r.Line, r.Filter, problem)
-	}
 	var compare, caFile string
 	cmd := a.verb("mosquitto", "Import the users of Mosquitto's password and ACL files, or compare the retained messages", 0, 0, func(c *client, _ []string) error {
 		m.c = c
@@ -66,7 +68,7 @@ func (a *app) migrateMosquittoCommand() *cobra.Command {
 		return m.compareRetained(compare, caFile)
 	})
 	cmd.Long = cmd.Short + `.
-Users keep their passwords and get no more access than the ACL file gives them. What cannot be imported is listed.
+Users keep their passwords and get the access that the ACL file gives them. What cannot be imported is listed.
 Run the command again to resume, or to apply a changed ACL file.
 With --compare, it succeeds only if Trivium has all retained messages. The password may be in $` + envMosquittoPassword + "."
 	cmd.Example = "  trivium migrate mosquitto --password-file /etc/mosquitto/passwd --acl-file /etc/mosquitto/acl --dry-run"
@@ -75,7 +77,6 @@ With --compare, it succeeds only if Trivium has all retained messages. The passw
 	f.StringVar(&m.aclFile, "acl-file", "", "Mosquitto's acl_file `file`")
 	f.BoolVar(&m.noACL, "no-acl", false, "allow all topics, as Mosquitto does without acl_file")
 	f.StringVar(&m.anonymous, "anonymous-user", "", "create this `user` with the access of anonymous clients, for access.anonymous_user")
-	f.BoolVar(&m.translator.DotsAsLevels, "dots-as-levels", false, "import write access to topics with a dot, which also allows a slash in its place")
 	f.BoolVar(&m.replace, "replace", false, "replace existing users that have another password or other roles")
 	f.BoolVar(&m.dryRun, "dry-run", false, "list the problems and change nothing")
 	f.StringVar(&compare, "compare", "", "compare the retained messages with those of the Mosquitto at this mqtt://, mqtts:// or unix: `URL`")
@@ -102,16 +103,19 @@ func (m *mosquittoImport) run() error {
 	if list, err = m.reconcile(list); err != nil {
 		return err
 	}
-	// The role is written even without patterns, so that it loses those of an earlier import.
-	role := m.rule(m.translator.Translate(nil, m.acl.Patterns))
-	err = m.send(map[string]any{"roles": []any{map[string]any{"name": m.role(), "tags": []string{}, "permissions": []any{role}}}})
-	if err != nil {
+	patterns := mosquitto.Translate(nil, m.acl.Patterns)
+	if err := auth.CheckMQTTRules(patterns); err != nil {
+		return fmt.Errorf("%s: %w", m.aclFile, err)
+	}
+	if err := m.sendRole(patterns); err != nil {
 		return err
 	}
-	for batch := range slices.Chunk(list, importBatch) {
-		if err := m.send(m.definitions(batch)); err != nil {
+	for rest := list; len(rest) > 0; {
+		n := batchLength(rest)
+		if err := m.sendUsers(rest[:n]); err != nil {
 			return err
 		}
+		rest = rest[n:]
 	}
 	verb := "imported"
 	if m.dryRun {
@@ -121,11 +125,11 @@ func (m *mosquittoImport) run() error {
 	return nil
 }
 
-func (m *mosquittoImport) send(definitions map[string]any) error {
+func (m *mosquittoImport) send(file map[string]any) error {
 	if m.dryRun {
 		return nil
 	}
-	return m.c.post("definitions", definitions)
+	return m.c.post("definitions", file)
 }
 
 // role returns the name of the role that has the pattern lines.
@@ -153,8 +157,7 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 	case m.noACL == (m.aclFile != ""):
 		return nil, errors.New("give either --acl-file or --no-acl")
 	case m.noACL:
-		everything := []mosquitto.Rule{{Access: "readwrite", Filter: "#", Pattern: true}, {Access: "read", Filter: "$SYS/#", Pattern: true}}
-		m.acl = &mosquitto.ACL{Patterns: everything}
+		m.acl = &mosquitto.ACL{}
 	default:
 		if m.acl, err = parseFile(m.aclFile, mosquitto.ParseACL); err != nil {
 			return nil, err
@@ -167,13 +170,13 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 		}
 	}
 	seen := make(map[string]bool)
-	add := func(name, hash string, rules []mosquitto.Rule) {
+	add := func(name, hash string, lines []mosquitto.Rule) {
 		if err := checkImportedUser(name, hash); err != nil {
 			m.report("user %s is left out: %v", name, err)
 		} else if seen[name] {
 			m.report("user %s: only its first entry is imported", name)
 		} else {
-			list = append(list, importedUser{Name: name, Hash: hash, Tags: []string{}, Roles: []string{}, rules: rules})
+			list = append(list, importedUser{Name: name, Hash: hash, Tags: []string{}, Roles: []string{}, lines: lines})
 		}
 		seen[name] = true
 	}
@@ -207,12 +210,29 @@ func checkImportedUser(name, hash string) error {
 	return (&users.UserSpec{Name: name}).Check()
 }
 
+// permitted returns the users that have a kind of permission in the tenant.
+func (m *mosquittoImport) permitted(kind string) (map[string]bool, error) {
+	var list []struct{ User string }
+	if err := m.c.get("vhosts/"+url.PathEscape(m.tenant)+"/"+kind+"?columns=user", &list); err != nil {
+		return nil, fmt.Errorf("list the permissions in tenant %s: %w", m.tenant, err)
+	}
+	names := make(map[string]bool, len(list))
+	for _, p := range list {
+		names[p.User] = true
+	}
+	return names, nil
+}
+
 // reconcile leaves out the users that exist for another purpose, and marks those whose permissions
 // must be overwritten.
 func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error) {
-	var permitted []struct{ User string }
-	if err := m.c.get("vhosts/"+url.PathEscape(m.tenant)+"/permissions?columns=user", &permitted); err != nil {
-		return nil, fmt.Errorf("list the permissions in tenant %s: %w", m.tenant, err)
+	hasPermissions, err := m.permitted("permissions")
+	if err != nil {
+		return nil, err
+	}
+	hasRules, err := m.permitted("mqtt-permissions")
+	if err != nil {
+		return nil, err
 	}
 	var existing []importedUser
 	if err := m.c.get("users?columns=name,password_hash,tags,roles", &existing); err != nil {
@@ -222,10 +242,6 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 	for i := range existing {
 		byName[existing[i].Name] = &existing[i]
 	}
-	hasPermissions := make(map[string]bool, len(permitted))
-	for _, p := range permitted {
-		hasPermissions[p.User] = true
-	}
 	kept := list[:0]
 	for _, u := range list {
 		switch old := byName[u.Name]; {
@@ -234,62 +250,82 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 		case old != nil && !m.replace && (old.Hash != u.Hash || slices.ContainsFunc(old.Roles, func(r string) bool { return r != m.role() })):
 			m.report("user %s is left out: it exists with another password or other roles; see --replace", u.Name)
 		default:
-			u.own = hasPermissions[u.Name] || len(u.rules) > 0 || len(m.patternsOf(u.Name)) < len(m.acl.Patterns) || u.Name == m.anonymous
+			u.hadPermissions, u.hadRules = hasPermissions[u.Name], hasRules[u.Name]
+			if err := m.translate(&u); err != nil {
+				return nil, fmt.Errorf("%s: user %s: %w", m.aclFile, u.Name, err)
+			}
 			kept = append(kept, u)
 		}
 	}
 	return kept, nil
 }
 
+// translate gives a user the role, or else rules of its own. Those include the patterns, because the
+// user's lines override their denials.
+func (m *mosquittoImport) translate(u *importedUser) error {
+	patterns := m.patternsOf(u.Name)
+	if m.noACL || len(u.lines) == 0 && len(patterns) > 0 && len(patterns) == len(m.acl.Patterns) {
+		u.Roles = []string{m.role()}
+		return nil
+	}
+	u.rules = mosquitto.Translate(u.lines, patterns)
+	return auth.CheckMQTTRules(u.rules)
+}
+
 // patternsOf returns the pattern lines that Mosquitto applies to a user.
 func (m *mosquittoImport) patternsOf(user string) []mosquitto.Rule {
 	switch {
-	case m.noACL:
 	case user == m.anonymous:
 		return slices.DeleteFunc(slices.Clone(m.acl.Patterns), func(r mosquitto.Rule) bool { return strings.Contains(r.Filter, "%u") })
-	case strings.ContainsAny(user, "+#/") && len(m.acl.Patterns) > 0:
-		m.report("user %s: pattern lines are left out, because the name contains +, # or /", user)
+	case kernel.HasWildcard(user):
 		return nil
 	}
 	return m.acl.Patterns
 }
 
-// definitions returns the definitions of a batch of users. Permissions add up, so a user with
-// rules of its own, which may deny what a pattern allows, cannot have the role.
-func (m *mosquittoImport) definitions(batch []importedUser) map[string]any {
-	var permissions, topics []any
-	for i := range batch {
-		u := &batch[i]
-		if !u.own {
-			u.Roles = []string{m.role()}
+// sendRole imports the role. It is written even without patterns, so that it loses those of an
+// earlier import.
+func (m *mosquittoImport) sendRole(rules []kernel.MQTTRule) error {
+	p := definitions.Rule{VHost: m.tenant, Configure: noName, Write: noName, Read: noName, MQTT: definitions.DescribeMQTTRules(rules)}
+	if m.noACL { // no list of rules covers all topics that start with "$"
+		p.Write, p.Read = `^amq\.topic$`, `^(amq\.topic$|\$share/)`
+	}
+	return m.send(map[string]any{"roles": []any{map[string]any{"name": m.role(), "tags": []string{}, "permissions": []any{p}}}})
+}
+
+// sendUsers imports a batch of users.
+func (m *mosquittoImport) sendUsers(batch []importedUser) error {
+	var permissions []definitions.Permission
+	var rules []definitions.MQTTPermission
+	for _, u := range batch {
+		if u.hadPermissions {
+			permissions = append(permissions, definitions.Permission{User: u.Name, VHost: m.tenant, Configure: noName, Write: noName, Read: noName})
+		}
+		if len(u.Roles) == 0 {
+			rules = append(rules, definitions.MQTTPermission{User: u.Name, VHost: m.tenant, Rules: definitions.DescribeMQTTRules(u.rules)})
+		}
+	}
+	if err := m.send(map[string]any{"users": batch, "permissions": permissions, "mqtt_permissions": rules}); err != nil {
+		return err
+	}
+	for _, u := range batch {
+		if !u.hadRules || len(u.Roles) == 0 || m.dryRun {
 			continue
 		}
-		p := m.translator.Translate(u.rules, m.patternsOf(u.Name))
-		write, read := resourcePatterns(p)
-		permissions = append(permissions, map[string]string{"user": u.Name, "vhost": m.tenant, "configure": mosquitto.Nothing, "write": write, "read": read})
-		topics = append(topics, map[string]string{"user": u.Name, "vhost": m.tenant, "exchange": kernel.ExchangeTopic, "write": p.Write, "read": p.Read})
+		if err := m.c.remove(path("mqtt-permissions", m.tenant, u.Name)); err != nil {
+			return err
+		}
 	}
-	return map[string]any{"users": batch, "permissions": permissions, "topic_permissions": topics}
+	return nil
 }
 
-// rule returns a role's permission in the tenant.
-func (m *mosquittoImport) rule(p mosquitto.Permission) map[string]any {
-	write, read := resourcePatterns(p)
-	return map[string]any{
-		"vhost": m.tenant, "configure": mosquitto.Nothing, "write": write, "read": read,
-		"topics": []map[string]string{{"exchange": kernel.ExchangeTopic, "write": p.Write, "read": p.Read}},
+// batchLength returns how many of the users one request imports.
+func batchLength(list []importedUser) (n int) {
+	const ruleOverhead = 64 // bytes of JSON
+	for size := 0; n < min(len(list), importBatch) && size < importBytes; n++ {
+		for i := range list[n].rules {
+			size += ruleOverhead + auth.MQTTRuleBytes(&list[n].rules[i])
+		}
 	}
-}
-
-// resourcePatterns returns the permissions that MQTT needs besides a topic permission.
-func resourcePatterns(p mosquitto.Permission) (write, read string) {
-	write = `^amq\.topic$`
-	read = `^(amq\.topic$|\$share/)`
-	if p.Write == mosquitto.Nothing {
-		write = mosquitto.Nothing
-	}
-	if p.Read == mosquitto.Nothing {
-		read = mosquitto.Nothing
-	}
-	return write, read
+	return n
 }

@@ -21,6 +21,7 @@ type rolePermission struct {
 	Write     string      `json:"write"`
 	Read      string      `json:"read"`
 	Topics    []roleTopic `json:"topics"`
+	MQTT      mqttRules   `json:"mqtt,omitempty"`
 }
 
 type roleTopic struct {

@@ -19,6 +19,7 @@ type MQTT struct {
 	ClientAuth       string        `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for MQTT over TLS; empty uses tls.client_auth"`
 	CertificateFirst bool          `key:"certificate_first" default:"false" about:"identify an MQTT client by its certificate even if it also sends a user name"`
 	ClientID         string        `key:"client_id" default:"any" choice:"any|username|username_prefix|certificate" about:"client IDs that an MQTT client may use: any, its user name, its user name with an optional colon and suffix, or the name in its certificate"`
+	CloseOnDenial    bool          `key:"close_on_denial" default:"false" about:"close an MQTT 3 connection that publishes without permission, instead of acknowledging and dropping the message"`
 	MaxConnections   int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open MQTT connections; 0 = only connections.max applies"`
 	MaxPacket        Bytes         `key:"max_packet" default:"16MiB" min:"1024" max:"268435455" about:"maximum MQTT packet size"`
 	ReceiveMaximum   int           `key:"receive_maximum" default:"4096" min:"1" max:"65535" about:"maximum unacknowledged QoS 1 and 2 publishes per MQTT client"`

@@ -1,5 +1,5 @@
-// Package mosquitto reads Mosquitto's password and ACL files, and translates ACL rules to topic
-// permissions. The formats are those of mosquitto.conf(5).
+// Package mosquitto reads Mosquitto's password and ACL files, and translates ACL lines to MQTT
+// rules. The formats are those of mosquitto.conf(5).
 package mosquitto
 
 import (

@@ -14,23 +14,24 @@ import (
 )
 
 // rightsOf translates the rules of user u, whose client ID is c.
-func rightsOf(t rapid.TB, text string) (acl *ACL, rights *auth.Rights, problems []string) {
+func rightsOf(t rapid.TB, text string) (*ACL, *auth.Rights) {
 	acl, err := ParseACL(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	translator := Translator{Report: func(_ Rule, problem string) { problems = append(problems, problem) }}
-	p := translator.Translate(acl.Users["u"], acl.Patterns)
+	rules := Translate(acl.Users["u"], acl.Patterns)
+	if err := auth.CheckMQTTRules(rules); err != nil {
+		t.Fatal(err)
+	}
 	state, _, err := new(catalog.State).Apply([]catalog.Op{
 		catalog.PutTenant{Tenant: kernel.Tenant{Name: "/"}},
 		catalog.PutUser{User: kernel.User{Name: "u"}},
-		catalog.PutPermission{Permission: kernel.Permission{Tenant: "/", User: "u"}},
-		catalog.PutTopicPermission{Permission: kernel.TopicPermission{Tenant: "/", User: "u", Exchange: kernel.ExchangeTopic, Write: p.Write, Read: p.Read}},
+		catalog.PutMQTTPermission{Permission: kernel.MQTTPermission{Tenant: "/", User: "u", Rules: rules}},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return acl, auth.NewDirectory(state).Rights("u", "/", "c"), problems
+	return acl, auth.NewDirectory(state).MQTTRightsOf(kernel.Identity{User: "u", Tenant: "/"}, "c")
 }
 
 // matches implements section 4.7 of MQTT 5.
@@ -67,8 +68,8 @@ func mosquittoAllows(acl *ACL, access, name string) bool {
 	return false
 }
 
-func TestTranslationNeverAllowsMoreThanTheACL(t *testing.T) {
-	levels := []string{"u", "c", "u.c", "*", "$s", ""}
+func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
+	levels := []string{"u", "c", "u.c", "*", "$s", "", "{username}"}
 	var names, filters []string
 	var extend func(prefix string, depth int)
 	extend = func(prefix string, depth int) {
@@ -85,20 +86,19 @@ func TestTranslationNeverAllowsMoreThanTheACL(t *testing.T) {
 	names = slices.DeleteFunc(slices.Clone(filters), func(f string) bool { return strings.ContainsAny(f, "+#") })
 
 	line := rapid.Custom(func(t *rapid.T) string {
-		parts := rapid.SliceOfN(rapid.SampledFrom([]string{"+", "u", "%u", "%c", "u.c", "*", "$s"}), 0, 2).Draw(t, "levels")
+		parts := rapid.SliceOfN(rapid.SampledFrom([]string{"+", "u", "%u", "%c", "u.c", "*", "$s", "{username}"}), 0, 2).Draw(t, "levels")
 		parts = append(parts, rapid.SampledFrom([]string{"#", "+", "c"}).Draw(t, "last"))
 		return rapid.SampledFrom([]string{"topic ", "pattern "}).Draw(t, "kind") +
 			rapid.SampledFrom([]string{"readwrite ", "deny ", "read ", "write "}).Draw(t, "access") + strings.Join(parts, "/")
 	})
 	rapid.Check(t, func(t *rapid.T) {
-		text := "user u\n" + strings.Join(rapid.SliceOfN(line, 1, 4).Draw(t, "lines"), "\n")
-		acl, rights, _ := rightsOf(t, text)
-		for _, name := range rapid.SliceOfN(rapid.SampledFrom(names), 20, 20).Draw(t, "names") {
+		text := "user u\n" + strings.Join(rapid.SliceOfN(line, 1, 6).Draw(t, "lines"), "\n")
+		acl, rights := rightsOf(t, text)
+		for _, name := range rapid.SliceOfN(rapid.SampledFrom(names), 100, 100).Draw(t, "names") {
 			if got, want := rights.MayName(kernel.Read, name), mosquittoAllows(acl, "read", name); got != want {
 				t.Fatalf("read %q: got %t, want %t", name, got, want)
 			}
-			exact := !strings.Contains(text+name, ".")
-			if got, want := rights.MayName(kernel.Write, name), mosquittoAllows(acl, "write", name); got != want && (got || exact) {
+			if got, want := rights.MayName(kernel.Write, name), mosquittoAllows(acl, "write", name); got != want {
 				t.Fatalf("write %q: got %t, want %t", name, got, want)
 			}
 		}
@@ -116,7 +116,7 @@ func TestTranslationNeverAllowsMoreThanTheACL(t *testing.T) {
 }
 
 func TestFiltersWithinARuleAreAllowed(t *testing.T) {
-	_, rights, _ := rightsOf(t, "pattern read dev/%u/#\nuser u\ntopic #\ntopic deny $SYS/#\ntopic deny secret/+")
+	_, rights := rightsOf(t, "pattern read dev/%u/#\nuser u\ntopic #\ntopic deny $SYS/#\ntopic deny secret/+")
 	for filter, want := range map[string]bool{"dev/u/#": true, "a/+/b": true, "+": true, "secret/a/+": true, "#": false, "+/a": false, "secret/#": false} {
 		if got := rights.MayName(kernel.Read, filter); got != want {
 			t.Errorf("subscribe to %s: got %t, want %t", filter, got, want)
@@ -124,19 +124,16 @@ func TestFiltersWithinARuleAreAllowed(t *testing.T) {
 	}
 }
 
-func TestRulesThatCannotBeExpressedAreReported(t *testing.T) {
-	text := "user u\ntopic write spBv1.0/#\ntopic deny a/0\n"
+func TestLongACLWithDotsIsTranslatedCompletely(t *testing.T) {
+	text := "user u\ntopic write spBv1.0/+/#\n"
 	for i := range 600 {
-		text += fmt.Sprintf("topic read a/%d/status\ntopic read a/0\n", i)
+		text += fmt.Sprintf("topic write a/%d/status\n", i)
 	}
-	_, rights, problems := rightsOf(t, text)
-	for _, want := range []string{"spBv1/0/#", "exceed the size", "overlaps"} {
-		if !strings.Contains(strings.Join(problems, "\n"), want) {
-			t.Errorf("no problem mentions %q", want)
+	_, rights := rightsOf(t, text)
+	for name, want := range map[string]bool{"spBv1.0/10.0.0.5/x": true, "spBv1/0/x/y": false, "a/599/status": true, "a.599/status": false} {
+		if got := rights.MayName(kernel.Write, name); got != want {
+			t.Errorf("write %s: got %t, want %t", name, got, want)
 		}
-	}
-	if !rights.MayName(kernel.Read, "a/1/status") || rights.MayName(kernel.Read, "a/0") {
-		t.Error("a shortened permission must keep its first rules and all denials")
 	}
 }
 

@@ -81,7 +81,7 @@ func (p *Plan) Report() Report {
 		"users": len(p.users), "vhosts": len(p.vhosts), "permissions": len(p.permissions), "topic_permissions": len(p.topicPermissions),
 		"policies": len(p.policies), "topics": len(p.topics), "queues": len(p.queues), "exchanges": len(p.exchanges), "bindings": len(p.bindings),
 		"routes": len(p.routes), "shovels": len(p.shovels), "exchange_logs": len(p.exchangeLogs),
-		"roles": len(p.roles), "revoked_identities": len(p.revoked),
+		"roles": len(p.roles), "revoked_identities": len(p.revoked), "mqtt_permissions": len(p.mqttPermissions),
 	}}
 }
 
@@ -160,7 +160,10 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 	if err := putAll(ctx, p.vhosts, p.b.Topology.PutTenants, func(*kernel.Tenant) { p.by.step() }); err != nil {
 		return err
 	}
-	// Topic permissions precede the permissions that they restrict.
+	// MQTT rules and topic permissions precede the permissions that they restrict.
+	if err := p.applyMQTTPermissions(ctx); err != nil {
+		return err
+	}
 	err = putAll(ctx, p.topicPermissions, node.PutTopicPermissions, func(v *kernel.TopicPermission) {
 		p.by.record("topic_permission.set", TopicPermissionFields(v))
 		p.by.step()

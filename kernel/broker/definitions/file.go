@@ -44,6 +44,8 @@ type File struct {
 	Revoked      []Revocation  `json:"revoked_identities"`
 	Quotas       []Quotas      `json:"quotas"`
 
+	MQTTPermissions []MQTTPermission `json:"mqtt_permissions"`
+
 	unknown []string // other sections, sorted
 }
 
@@ -52,7 +54,7 @@ type File struct {
 var sections = []string{
 	"users", "vhosts", "permissions", "topic_permissions", "policies", "parameters", "global_parameters", "queues", "exchanges", "bindings",
 	"metadata", "limits", "topics", "topic_bindings", "routes", "trivium_policies",
-	"exchange_logs", "roles", "revoked_identities", "quotas",
+	"exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions",
 	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "product_name", "product_version", "explanation",
 	"original_vhost_name", "original_cluster_name", "description",
 }
@@ -171,6 +173,7 @@ func (d *File) RestrictTo(t *kernel.Tenant) {
 	d.Revoked = nil
 	d.Permissions = nil
 	d.TopicPermissions = nil
+	d.MQTTPermissions = nil
 	d.Globals = nil
 	d.VHosts = []vhostImport{{
 		Name: t.Name, Limits: d.Limits, VHostSettings: VHostSettings{Description: t.Description, Tags: t.Tags, DefaultType: d.Metadata.DefaultType},

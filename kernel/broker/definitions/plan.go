@@ -58,6 +58,7 @@ type Plan struct {
 	vhosts           []kernel.Tenant
 	permissions      []kernel.Permission
 	topicPermissions []kernel.TopicPermission
+	mqttPermissions  []kernel.MQTTPermission
 	policies         []kernel.Policy
 	topics           []inVHost[topology.TopicSpec]
 	queues           []inVHost[topology.QueueSpec]
@@ -104,6 +105,7 @@ func NewPlan(b *broker.Broker, d *File) *Plan {
 		p.check("vhost", "", v.Name, p.addVHost(&v))
 	}
 	p.addPermissions(d)
+	p.addMQTTPermissions(d)
 	for _, v := range d.Parameters {
 		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}

@@ -25,6 +25,7 @@ type Rule struct {
 	Write     string      `json:"write"`
 	Read      string      `json:"read"`
 	Topics    []TopicRule `json:"topics"`
+	MQTT      []MQTTRule  `json:"mqtt,omitempty"`
 }
 
 // UnmarshalJSON refuses unknown fields, because a misspelled "topics" would allow all routing keys.
@@ -50,7 +51,7 @@ func DescribeRole(r *kernel.Role) Role {
 		for _, t := range rule.Topics {
 			topics = append(topics, TopicRule(t))
 		}
-		info.Permissions = append(info.Permissions, Rule{rule.Tenant, rule.Configure, rule.Write, rule.Read, topics})
+		info.Permissions = append(info.Permissions, Rule{rule.Tenant, rule.Configure, rule.Write, rule.Read, topics, DescribeMQTTRules(rule.MQTT)})
 	}
 	return info
 }
@@ -59,7 +60,11 @@ func DescribeRole(r *kernel.Role) Role {
 func (info *Role) Parse() (kernel.Role, error) {
 	r := kernel.Role{Name: info.Name, Description: info.Description, Tags: info.Tags}
 	for _, p := range info.Permissions {
-		rule := kernel.Rule{Tenant: p.VHost, Configure: p.Configure, Write: p.Write, Read: p.Read}
+		mqtt, err := parseMQTTRules(p.MQTT)
+		if err != nil {
+			return r, err
+		}
+		rule := kernel.Rule{Tenant: p.VHost, Configure: p.Configure, Write: p.Write, Read: p.Read, MQTT: mqtt}
 		for _, t := range p.Topics {
 			rule.Topics = append(rule.Topics, kernel.TopicRule(t))
 		}

@@ -32,9 +32,10 @@ func checkBinding(b *kernel.Binding) error {
 
 // Bind adds a binding; a duplicate is not an error. It returns CodeNotFound if the
 // source or destination is missing, and CodeInvalid for a key or arguments that the
-// exchange type rejects.
+// exchange type rejects. What it adds is BindingFor(b).
 func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 	var added bool
+	b = c.BindingFor(b)
 	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
 		added = false
 		x, err := c.bindingSource(ch, &b)
@@ -64,6 +65,9 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 // Unbind removes a binding. A missing binding, source or destination is not an error.
 func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 	var found bool
+	if !c.s.view.State().HasBinding(&catalog.Binding{Tenant: c.tenant.Name(), Binding: b}) {
+		b = c.BindingFor(b)
+	}
 	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
 		found = ch.state.HasBinding(&binding)
 		if !found {

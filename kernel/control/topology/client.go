@@ -29,7 +29,9 @@ type Client struct {
 	counters *kernel.TrafficCounters
 	operator bool // skips permission checks
 	rights   atomic.Pointer[Permissions]
-	onDenial atomic.Pointer[func(permission string, err error)]
+	// hadMQTTRules stays set, because subscriptions that only rules permit can outlast those briefly.
+	hadMQTTRules atomic.Bool
+	onDenial     atomic.Pointer[func(permission string, err error)]
 
 	done      chan struct{} // closed by BeginClose
 	closeOnce sync.Once

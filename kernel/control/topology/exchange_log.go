@@ -37,7 +37,7 @@ func ExchangeLogRights(dir *auth.Directory, tenant, exchange, topic, user string
 		return dir.AllRights()
 	}
 	r := dir.Rights(user, tenant, "")
-	if !r.May(kernel.Read, exchange) || !r.May(kernel.Write, topic) || hasLevels(topic) && !r.MayName(kernel.Write, topic) {
+	if !r.MayExchange(kernel.Read, exchange) || !r.May(kernel.Write, topic) || hasLevels(topic) && !r.MayName(kernel.Write, topic) {
 		return nil
 	}
 	return r

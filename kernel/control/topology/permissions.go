@@ -26,6 +26,7 @@ type Permissions struct {
 	dir    *auth.Directory
 	grant  *kernel.Grant
 	rights *auth.Rights // nil if access was revoked
+	serial uint64       // identifies it without keeping the directory in memory
 }
 
 // Permissions returns a pointer that changes whenever the permissions of this client or of any
@@ -36,9 +37,17 @@ func (c *Client) Permissions() *Permissions {
 		return h
 	}
 	id := c.Identity()
-	h := &Permissions{dir: d, grant: id.Grant, rights: d.RightsOf(id, c.info.ClientID)}
-	if c.operator {
+	h := &Permissions{dir: d, grant: id.Grant, serial: c.s.permissionSerial.Add(1)}
+	switch {
+	case c.operator:
 		h.rights = d.AllRights()
+	case c.info.Protocol == kernel.ProtocolMQTT:
+		h.rights = d.MQTTRightsOf(id, c.info.ClientID)
+	default:
+		h.rights = d.RightsOf(id, c.info.ClientID)
+	}
+	if h.rights.HasMQTTRules() {
+		c.hadMQTTRules.Store(true)
 	}
 	c.rights.Store(h)
 	return h
@@ -58,8 +67,11 @@ func (c *Client) May(act kernel.Action, kind, name string) bool {
 	if !r.May(act, c.resource(kind, name)) {
 		return false
 	}
-	if kind != KindTopic || !hasLevels(name) {
+	if kind != KindTopic {
 		return true
+	}
+	if !hasLevels(name) {
+		return act != kernel.Read || !c.rulesWithhold(name)
 	}
 	if act == kernel.Configure {
 		return r.MayName(kernel.Read, name) || r.MayName(kernel.Write, name)
@@ -260,6 +272,9 @@ func (c *Client) checkName(name string) error {
 	if err := checkNotSystem(kernel.ExchangeTopic, name); err != nil {
 		return err
 	}
+	if kernel.IsShare(name) {
+		return c.topicRefused(kernel.Write, kernel.ExchangeTopic, name)
+	}
 	if err := c.check(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}
@@ -308,7 +323,7 @@ func (c *Client) checkTopic(kind kernel.TopicKind, name string) error {
 	if kind != kernel.Plain {
 		return c.checkFilter(name)
 	}
-	if topic, ok := c.tenant.Table().Topic(kind, name); ok && !topic.Isolated && hasLevels(name) {
+	if topic, ok := c.tenant.Table().Topic(kind, name); ok && !topic.Isolated && (hasLevels(name) || c.rulesWithhold(name)) {
 		return c.checkMQTTName(kernel.Read, name)
 	}
 	return nil
@@ -357,8 +372,16 @@ func (c *Client) allowBinding(b *kernel.Binding) error {
 	if err := c.Allow(kernel.Read, KindExchange, b.Exchange); err != nil {
 		return err
 	}
+	r := c.Rights()
+	// The binding would carry the messages of others to any topic, so MQTT rules do not imply this right.
+	if b.ToExchange && b.Queue == kernel.ExchangeTopic && r.HasMQTTRules() && !r.May(kernel.Write, b.Queue) {
+		return c.denied(c.refused(kernel.Write.String(), kind, b.Queue))
+	}
 	if routing.IsFilterBinding(b) {
 		return c.AllowMQTTName(kernel.Read, b.Key)
+	}
+	if exact, ok := c.exactBinding(*b); ok {
+		return c.AllowMQTTName(kernel.Read, exact.Key)
 	}
 	if x, _, ok := c.tenant.Table().Exchange(b.Exchange); ok && x.RoutingType() == kernel.Topics {
 		return c.allowKey(kernel.Read, b.Exchange, b.Key)

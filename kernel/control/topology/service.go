@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -73,6 +74,8 @@ func (l Limits) withDefaults() Limits {
 
 // Service is a node's access to the topology. It is safe for concurrent use.
 type Service struct {
+	permissionSerial atomic.Uint64 // of the latest Permissions
+
 	cfg        Config
 	view       *metacache.View
 	log        zerolog.Logger

@@ -58,6 +58,21 @@ func (s Sender) MayUseKey(key string) bool {
 	return s.Rights.MayName(kernel.Write, name) && s.authorsMay(mayPublish, name)
 }
 
+// RulesAllow implements routing.Sender.
+func (s Sender) RulesAllow(key string) bool {
+	return rulesAllowKey(s.Rights, key) && s.authorsMay(rulesAllowKey, key)
+}
+
+func rulesAllowKey(r *auth.Rights, key string) bool {
+	return !r.HasMQTTRules() || r.MayKey(kernel.Write, kernel.ExchangeTopic, key)
+}
+
+// AuthorMayRead implements routing.Sender.
+func (s Sender) AuthorMayRead(tenant, author, name string) bool {
+	r := s.Rights.Other(author, tenant)
+	return !r.HasMQTTRules() || r.MayName(kernel.Read, name)
+}
+
 // WithAuthor implements routing.Sender.
 func (s Sender) WithAuthor(tenant, author string) routing.Sender {
 	s.Tenant = tenant

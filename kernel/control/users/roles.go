@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -65,8 +66,13 @@ func CheckRole(r *kernel.Role) error {
 		return err
 	}
 	entries := len(r.Rules)
+	var mqtt []kernel.MQTTRule
 	for _, rule := range r.Rules {
 		entries += len(rule.Topics)
+		mqtt = append(mqtt, rule.MQTT...)
+	}
+	if err := auth.CheckMQTTRules(mqtt); err != nil {
+		return err
 	}
 	if entries > maxRoleEntries || len(r.Tags) > maxRoleEntries || len(r.Description) > maxDescription {
 		return kernel.Errorf(kernel.CodeInvalid, "role", r.Name, "a role has at most %d permissions, %[1]d tags and a description of %d bytes", maxRoleEntries, maxDescription)

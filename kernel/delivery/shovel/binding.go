@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -28,7 +29,7 @@ func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding,
 			missing = &catalog.Binding{Tenant: e.Tenant, Binding: kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")}}
 		}
 		state.BindingsTo(e.Tenant, name, false, func(b *catalog.Binding) {
-			if i == 0 && b.Exchange == *e.Exchange && b.Key == orElse(e.Key, "") {
+			if i == 0 && b.Exchange == *e.Exchange && hasKey(b, orElse(e.Key, "")) {
 				missing = nil
 			} else {
 				stale = append(stale, *b)
@@ -36,6 +37,15 @@ func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding,
 		})
 	}
 	return missing, stale
+}
+
+// hasKey reports whether b is what binding with a key gives; see topology.Client.BindingFor.
+func hasKey(b *catalog.Binding, key string) bool {
+	if b.Key == key || b.Exchange != kernel.ExchangeTopic {
+		return b.Key == key
+	}
+	exact, ok := routing.AsFilterBinding(kernel.Binding{Exchange: b.Exchange, Key: key})
+	return ok && b.Key == exact.Key
 }
 
 func (s *Service) hasExchange(tenant, name string) bool {

@@ -14,6 +14,7 @@ type Source interface {
 	User(name string) (*kernel.User, bool)
 	Permission(tenant, user string) (*kernel.Permission, bool)
 	TopicPermission(tenant, user, exchange string) (*kernel.TopicPermission, bool)
+	MQTTPermission(tenant, user string) (*kernel.MQTTPermission, bool)
 	Role(name string) (*kernel.Role, bool)
 	Revocation(user string) (*kernel.Revocation, bool)
 }
@@ -76,7 +77,10 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 		if p, ok := d.src.Permission(id.Tenant, id.User); ok {
 			r.rules = []rule{{acts: [...]matcher{d.compiled.get(p.Configure), d.compiled.get(p.Write), d.compiled.get(p.Read)}}}
 		}
-		d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role.Rules) })
+		if p, ok := d.src.MQTTPermission(id.Tenant, id.User); ok {
+			r.mqtt = []mqttRules{{list: p.Rules}}
+		}
+		d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 	case d.Revoked(id) || !MatchAny(g.Tenants, id.Tenant):
 		return nil
 	case g.Delegated:
@@ -85,11 +89,20 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 			return r
 		}
 	default:
-		r.addRules(g.Rules)
-		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role.Rules) })
+		r.addRules(nil, g.Rules)
+		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 	}
-	if len(r.rules) == 0 {
+	if len(r.rules)+len(r.mqtt) == 0 {
 		return nil
+	}
+	return r
+}
+
+// MQTTRightsOf is RightsOf for an MQTT client. Only there do MQTT rules with {client_id} allow anything.
+func (d *Directory) MQTTRightsOf(id kernel.Identity, clientID string) *Rights {
+	r := d.RightsOf(id, clientID)
+	if r != nil {
+		r.mqttClient = true
 	}
 	return r
 }

@@ -31,8 +31,8 @@ type matcher struct {
 	deferred func() matcher // replaces the other fields if set
 }
 
-// match denies access if the match takes too long.
-func (p matcher) match(s string) bool {
+// match reports whether the pattern matches s. One that takes too long is aborted and does not.
+func (p matcher) match(s string) (matched, aborted bool) {
 	if p.deferred != nil {
 		p = p.deferred()
 	}
@@ -40,10 +40,9 @@ func (p matcher) match(s string) bool {
 		p = p.cache.load(p.text)
 	}
 	if p.all || p.re == nil {
-		return p.all
+		return p.all, false
 	}
-	matched, _ := p.re.Match(s)
-	return matched
+	return p.re.Match(s)
 }
 
 // CheckPattern returns CodeInvalid unless text can be a permission.

@@ -17,9 +17,12 @@ type Rights struct {
 	id         kernel.Identity
 	client     string
 	rules      []rule
+	mqtt       []mqttRules // if there are any, they alone decide about MQTT topics
 	delegation *delegation // replaces rules if set
 	all        bool        // allow everything
+	mqttClient bool        // client is the ID of an MQTT client
 	unanswered atomic.Bool // see Err
+	aborted    atomic.Bool // a pattern took too long
 }
 
 // rule is a compiled kernel.Permission or kernel.Rule.
@@ -28,11 +31,14 @@ type rule struct {
 	topics []kernel.TopicRule
 }
 
-// addRules adds those of rules that apply to the tenant.
-func (r *Rights) addRules(rules []kernel.Rule) {
+// addRules adds those of rules that apply to the tenant. role is nil for those of a grant.
+func (r *Rights) addRules(role *kernel.Role, rules []kernel.Rule) {
 	for i := range rules {
 		if p := &rules[i]; matchWildcard(p.Tenant, r.id.Tenant) {
 			r.rules = append(r.rules, rule{[...]matcher{r.matcher(p.Configure), r.matcher(p.Write), r.matcher(p.Read)}, p.Topics})
+			if len(p.MQTT) > 0 {
+				r.mqtt = append(r.mqtt, mqttRules{role, p.MQTT})
+			}
 		}
 	}
 }
@@ -52,6 +58,18 @@ func (r *Rights) matcher(text string) matcher {
 		return p
 	})}
 }
+
+func (r *Rights) match(p matcher, s string) bool {
+	matched, aborted := p.match(s)
+	if aborted {
+		r.aborted.Store(true)
+	}
+	return matched
+}
+
+// Definite reports whether all that r has denied so far is known to be forbidden: an Authorizer gave
+// every answer, and no pattern took too long.
+func (r *Rights) Definite() bool { return r != nil && r.Err() == nil && !r.aborted.Load() }
 
 // Subject returns the arguments of Directory.StoredRights that yield r, or all if it is
 // Directory.AllRights.
@@ -77,7 +95,7 @@ func (r *Rights) Other(subject, tenant string) *Rights {
 // May reports whether the action is allowed on the named queue, topic or group.
 func (r *Rights) May(act kernel.Action, name string) bool { return r.may(ResourceQueue, act, name) }
 
-// MayExchange is May for an exchange. Only an Authorizer distinguishes them.
+// MayExchange is May for an exchange. Only an Authorizer and MQTT rules distinguish them.
 func (r *Rights) MayExchange(act kernel.Action, name string) bool {
 	return r.may(ResourceExchange, act, name)
 }
@@ -92,34 +110,44 @@ func (r *Rights) may(kind Resource, act kernel.Action, name string) bool {
 		return r.ask(Question{Resource: kind, Action: act, Name: name})
 	}
 	for i := range r.rules {
-		if r.rules[i].acts[act].match(name) {
+		if r.match(r.rules[i].acts[act], name) {
 			return true
 		}
 	}
-	return false
+	return r.impliedByMQTTRules(kind, act, name)
 }
 
 // MayNothing reports whether each permission for the action is empty or "^$", which are the usual
 // ways to allow no name.
 func (r *Rights) MayNothing(act kernel.Action) bool {
-	return r == nil || !r.all && r.delegation == nil && !slices.ContainsFunc(r.rules, func(p rule) bool { return !p.acts[act].empty })
+	return r == nil || !r.all && r.delegation == nil && !r.allowsSomeTopic(act) &&
+		!slices.ContainsFunc(r.rules, func(p rule) bool { return !p.acts[act].empty })
 }
 
 // MayKey reports whether the topic permission at an exchange lets the user publish
 // with a routing key (kernel.Write) or bind with it (kernel.Read). The caller checks
 // the permission on the exchange itself with MayExchange. For MQTT names use MayName.
+//
+// At kernel.ExchangeTopic, MQTT rules decide about the topic that the key stands for. They allow no
+// binding key, because its dots match both "/" and "."; see routing.AsFilterBinding.
 func (r *Rights) MayKey(act kernel.Action, exchange, key string) bool {
+	if exchange == kernel.ExchangeTopic && r.HasMQTTRules() {
+		return act == kernel.Write && r.MayName(act, kernel.NameOfKey(key))
+	}
 	if act == kernel.Read {
 		return r.matchTopic(act, exchange, key, quoteBinding)
 	}
 	return r.matchTopic(act, exchange, key, regexp.QuoteMeta)
 }
 
-// MayName reports whether the topic permission at kernel.ExchangeTopic lets the user
+// MayName reports whether the MQTT rules, or else the topic permission at kernel.ExchangeTopic, let the user
 // publish to an MQTT topic name (kernel.Write) or subscribe to a name or filter
 // (kernel.Read). Only "/" separates levels, so `^dev\.d1\.` does not cover
 // "dev/d1.x/cmd". The caller checks the permission on the exchange itself with MayExchange.
 func (r *Rights) MayName(act kernel.Action, name string) bool {
+	if r.HasMQTTRules() {
+		return r.Decide(act, name).Allowed
+	}
 	if !r.matchTopic(act, kernel.ExchangeTopic, levelKey.Replace(name), quoteLevel) {
 		return false
 	}
@@ -145,7 +173,7 @@ func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(
 	restricted := false
 	for i := range r.rules {
 		p := &r.rules[i]
-		if usable && !p.acts[act].match(exchange) {
+		if usable && !r.match(p.acts[act], exchange) {
 			continue
 		}
 		text, ok := r.topicPattern(p, act, exchange)
@@ -181,7 +209,7 @@ func (r *Rights) matchKey(text, key string, quote func(string) string) bool {
 	if expanded := expand(text, r.id.Name(), r.id.Tenant, r.client, quote); expanded != text {
 		// The pattern is specific to the connection, so it is not cached globally.
 		own, err := compile(expanded)
-		return err == nil && own.match(key)
+		return err == nil && r.match(own, key)
 	}
-	return r.dir.compiled.load(text).match(key)
+	return r.match(r.dir.compiled.load(text), key)
 }

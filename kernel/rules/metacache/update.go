@@ -65,7 +65,8 @@ func (u *update) apply(op catalog.Op) {
 	case catalog.DropTenant:
 		u.dropTenant(op.Name)
 	case catalog.PutUser, catalog.DropUser, catalog.PutPermission, catalog.DropPermission,
-		catalog.PutTopicPermission, catalog.DropTopicPermission, catalog.PutRole, catalog.DropRole, catalog.PutRevocation:
+		catalog.PutTopicPermission, catalog.DropTopicPermission, catalog.PutMQTTPermission, catalog.DropMQTTPermission,
+		catalog.PutRole, catalog.DropRole, catalog.PutRevocation:
 		u.access = true
 	case catalog.PutPolicy:
 		u.draft(op.Policy.Tenant).policyChanged = true

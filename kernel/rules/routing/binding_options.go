@@ -117,3 +117,27 @@ func IsFilterBinding(b *kernel.Binding) bool {
 	}
 	return true
 }
+
+// AsFilterBinding returns a binding to kernel.ExchangeTopic with its key written as an MQTT filter:
+// "a.*" becomes "a/+". It matches the same routing keys, but not the topics with a dot in a level, nor
+// through a leading wildcard those that start with "$". ok is false if there is no such filter.
+func AsFilterBinding(b kernel.Binding) (_ kernel.Binding, ok bool) {
+	if kernel.KeyIsName(b.Key) {
+		return b, IsFilterBinding(&b)
+	}
+	if strings.Contains(b.Key, filterGrammar.one) {
+		return b, false
+	}
+	words := strings.Split(b.Key, ".")
+	if b.Key == keyGrammar.rest {
+		words = []string{keyGrammar.one, keyGrammar.rest} // a filter binding has at least two levels
+	}
+	for i := range words {
+		if words[i] == keyGrammar.one {
+			words[i] = filterGrammar.one
+		}
+	}
+	b.Key = strings.Join(words, "/")
+	// A single word without a wildcard matches only the topic of that name.
+	return b, IsFilterBinding(&b) || b.Key != "" && !kernel.KeyIsName(b.Key) && !kernel.HasWildcard(b.Key)
+}

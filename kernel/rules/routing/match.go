@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -20,6 +21,12 @@ type Sender interface {
 	// MayUseKey reports whether its topic permission at kernel.ExchangeTopic
 	// allows a routing key.
 	MayUseKey(key string) bool
+	// RulesAllow reports whether its MQTT rules, if it has any, allow a routing key at
+	// kernel.ExchangeTopic. Unlike a topic permission, they also guard the ordinary bindings there.
+	RulesAllow(key string) bool
+	// AuthorMayRead reports whether the MQTT rules of a policy's author, if there are any, allow
+	// reading an MQTT topic.
+	AuthorMayRead(tenant, author, name string) bool
 	// WithAuthor returns a Sender that also needs the permissions of a policy's author.
 	WithAuthor(tenant, author string) Sender
 }
@@ -83,6 +90,24 @@ func (m *Message) topicName(i int) (name string, ok bool) {
 	}
 	key := m.key(i)
 	return kernel.NameOfKey(key), m.Sender == nil || m.Sender.MayUseKey(key) && (i == 0 || m.Sender.MayUseKey(m.Key))
+}
+
+// barred reports whether MQTT rules keep the message out of kernel.ExchangeTopic.
+func (m *Message) barred() bool {
+	if m.name != "" || m.Sender == nil {
+		return false
+	}
+	for i := range m.keys() {
+		if !m.Sender.RulesAllow(m.key(i)) {
+			return true
+		}
+	}
+	return false
+}
+
+// readableBy reports whether the author of a policy may redirect the message from kernel.ExchangeTopic.
+func (m *Message) readableBy(to Alternate) bool {
+	return m.Sender.AuthorMayRead(to.Tenant, to.Author, cmp.Or(m.name, kernel.NameOfKey(m.Key)))
 }
 
 // maxDelay is the longest delay, ten years in milliseconds.
@@ -321,6 +346,9 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 				continue
 			}
 			atTopic = msg.Sender
+			if msg.barred() {
+				continue
+			}
 		}
 		m.addLog(e, msg)
 		if e.Type == kernel.Delayed {
@@ -345,6 +373,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		case to.Author == "" || msg.Sender == nil:
 			m.Trace.addAlternate(e.Name, to.Exchange)
 			t.enter(m, to.Exchange)
+		case e.Name == kernel.ExchangeTopic && !msg.readableBy(to):
 		default:
 			m.redirects = append(m.redirects, redirect{to.Exchange, msg.Sender.WithAuthor(to.Tenant, to.Author)})
 		}

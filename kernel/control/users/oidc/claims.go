@@ -36,6 +36,12 @@ func (m ClaimMapping) convert(c *claims, audience string) (*auth.Claims, error) 
 	for _, scope := range m.scopes(c, audience) {
 		if tag, ok := strings.CutPrefix(scope, "tag:"); ok {
 			out.Tags = append(out.Tags, tag)
+		} else if text, ok := strings.CutPrefix(scope, mqttScopePrefix); ok {
+			rule, ok := m.parseMQTTScope(text, c)
+			if !ok { // it may be meant to deny access
+				return nil, refusal("the scope '%.200s' is not a valid MQTT rule", scope)
+			}
+			out.Rules = append(out.Rules, rule)
 		} else if rule, ok := parseScope(scope, m.variables(c)); ok {
 			out.Rules = append(out.Rules, rule)
 		}

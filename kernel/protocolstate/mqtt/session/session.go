@@ -90,7 +90,7 @@ type Ending struct {
 // at most once, possibly before Attach returns, when another connection wants the session.
 // The consumers of its subscriptions are added to consumers.
 //
-// Errors: CodeLocked (another user's session), CodeLimit, CodeAccessRefused and CodeInvalidName
+// Errors: CodeLocked (another user's session), CodeLimit, CodeInvalidName
 // (the will's topic), CodeUnavailable and CodeUnknown (a data group has no leader).
 func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *consume.Set, req Request, taken func()) (h *Session, present bool, err error) {
 	growStack()
@@ -133,18 +133,18 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 	return h, res.Present, nil
 }
 
-// newWill checks and converts a will, which may be nil.
+// newWill converts a will, which may be nil. Its permission is checked when it is due.
 func newWill(c *topology.Client, w *kernel.Will) (*sessionpb.Will, error) {
 	if w == nil {
 		return nil, nil
 	}
-	err := c.AllowName(w.Topic)
+	subject, err := willSubject(c, w.Topic)
 	if err == nil && w.Retain {
 		err = retained.CheckTopic(w.Topic)
 	}
 	return &sessionpb.Will{
 		Topic: []byte(w.Topic), Record: kernelpb.NewRecord(&w.Record), Retain: w.Retain, Delay: int64(w.Delay), Expiry: int64(w.Expiry),
-		Subject: willSubject(c, w.Topic), Anonymous: c.Identity().Anonymous, Protocol: string(c.Info().Protocol),
+		Subject: subject, Anonymous: c.Identity().Anonymous, Protocol: string(c.Info().Protocol),
 	}, err
 }
 

@@ -89,7 +89,7 @@ func (h *Session) allow(s *subscription) error {
 	if s.shared() {
 		return h.client.AllowSubscription(h.shareGroup(s))
 	}
-	return h.client.AllowTopic(s.kind, s.Filter)
+	return h.client.AllowPrivateSubscription(s.kind, s.Filter)
 }
 
 // stored returns the subscription as the manager stores it.
@@ -229,7 +229,7 @@ func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s
 	switch {
 	case err != nil:
 		return nil, err
-	case old != nil && old.inbox == s.inbox && h.client.MayReadTopic(old.kind, addr.Topic):
+	case old != nil && old.inbox == s.inbox && h.mayKeep(old, addr.Topic):
 		addr.Kind = old.kind
 		s.number = old.number
 	case s.shared():
@@ -239,6 +239,14 @@ func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s
 	}
 	s.kind = addr.Kind
 	return s, h.allow(s)
+}
+
+// mayKeep reports whether the user may still read the source of a subscription.
+func (h *Session) mayKeep(s *subscription, topic string) bool {
+	if s.shared() {
+		return h.client.MayReadTopic(s.kind, topic)
+	}
+	return h.client.MaySubscribePrivately(s.kind, topic)
 }
 
 // checkLimits returns CodeLimit unless the session may add sub, after which it would have count

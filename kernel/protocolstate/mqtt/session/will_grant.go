@@ -8,13 +8,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 )
 
-// willSubject returns the auth.Subject that publishes the will of c to a topic.
-func willSubject(c *topology.Client, topic string) []byte {
+// willSubject returns the auth.Subject that publishes the will of c to a topic. Errors: those of
+// auth.Rights.Err.
+func willSubject(c *topology.Client, topic string) ([]byte, error) {
 	r := c.Rights()
-	if r == nil || c.IsOperator() || r.Delegated() && c.AllowName(topic) != nil {
-		return []byte(c.Identity().User) // without a grant, an external identity has no permissions
+	if r == nil || c.IsOperator() || r.Delegated() && !(topology.Sender{Rights: r}).MayPublish(topic) {
+		return []byte(c.Identity().User), r.Err() // without a grant, an external identity has no permissions
 	}
-	return []byte(r.WillSubject(topic))
+	return []byte(r.WillSubject(topic)), nil
 }
 
 // RenewWill stores the client's current grant with its will, if it has one.
@@ -22,7 +23,11 @@ func (h *Session) RenewWill(ctx context.Context) error {
 	if h.willTopic == "" || h.detached.Load() {
 		return nil
 	}
-	_, err := h.manager.RenewWill(ctx, &sessionpb.RenewWillRequest{Holder: h.holder, Subject: willSubject(h.client, h.willTopic)})
+	subject, err := willSubject(h.client, h.willTopic)
+	if err != nil {
+		return err
+	}
+	_, err = h.manager.RenewWill(ctx, &sessionpb.RenewWillRequest{Holder: h.holder, Subject: subject})
 	return err
 }
 

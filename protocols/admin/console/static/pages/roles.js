@@ -3,6 +3,7 @@ import { path, request, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { defaultVhost, navigate } from "../state.js";
+import { RuleList, RuleTest, parseRules, rulesField } from "./mqtt-rules.js";
 import { Tags } from "./users.js";
 
 const save = (role) => request("PUT", path`roles/${role.name}`, { body: role });
@@ -68,9 +69,10 @@ function editPermissions(role, old) {
       { name: "exchange", label: "Exchange", value: topic?.exchange ?? "amq.topic", required: true, when: restricted },
       { name: "topicWrite", label: "Publish keys", value: topic?.write ?? "^$", when: restricted },
       { name: "topicRead", label: "Subscribe keys", value: topic?.read ?? "^$", when: restricted },
+      rulesField(old?.mqtt),
     ],
-    async submit({ restrict, exchange, topicWrite, topicRead, ...rest }) {
-      const next = { ...rest, topics: restrict ? [{ exchange, write: topicWrite, read: topicRead }, ...otherTopics] : otherTopics };
+    async submit({ restrict, exchange, topicWrite, topicRead, rules, ...rest }) {
+      const next = { ...rest, mqtt: parseRules(rules), topics: restrict ? [{ exchange, write: topicWrite, read: topicRead }, ...otherTopics] : otherTopics };
       await save({ ...role, permissions: old ? role.permissions.map((p) => (p === old ? next : p)) : [...role.permissions, next] });
       return "Saved the permissions.";
     },
@@ -90,6 +92,7 @@ function Permissions({ role }) {
     { title: "Virtual host", cell: (p) => p.vhost },
     ...Object.entries(actions).map(([name, title]) => ({ title, cell: (p) => html`<code>${p[name]}</code>` })),
     { title: "Routing keys", cell: (p) => (p.topics.length ? topics(p) : html`<${Muted}>All<//>`) },
+    { title: "MQTT rules", cell: (p) => html`<${RuleList} rules=${p.mqtt} />` },
     {
       cell: (p) => html`
         <${Button} variant="quiet" onClick=${() => editPermissions(role, p)}>Edit<//>
@@ -110,7 +113,7 @@ export function Role({ args: [name] }) {
     <${Button} icon="trash" onClick=${() => deleteRole(role)}>Delete<//>`;
   return html`
     <${Page} title=${name} parent=${["Roles", "roles"]} description=${role?.description} badges=${role && html`<${Tags} tags=${role.tags} />`} actions=${buttons}>
-      <${Loaded} result=${result}>${() => html`<${Permissions} role=${role} />`}<//>
+      <${Loaded} result=${result}>${() => html`<${Permissions} role=${role} /><${RuleTest} key=${name} role=${name} />`}<//>
     <//>`;
 }
 

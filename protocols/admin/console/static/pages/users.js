@@ -4,6 +4,7 @@ import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, htm
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural } from "../format.js";
 import { navigate } from "../state.js";
+import { MQTTRules, RuleTest } from "./mqtt-rules.js";
 
 export function Tags({ tags }) {
   return html`<span class="badges">${tags.map((tag) => html`<${Badge} tone=${tag === "administrator" ? "accent" : "neutral"}>${tag}<//>`)}</span>`;
@@ -48,7 +49,9 @@ function deleteUser({ name }) {
 
 export function Users() {
   const permissions = useApi("permissions?columns=user,vhost", 30000).data;
-  const access = (user) => permissions && (permissions.filter((p) => p.user === user.name).map((p) => p.vhost).join(", ") || html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
+  const rules = useApi("mqtt-permissions?columns=user,vhost", 30000).data;
+  const vhostsOf = (user) => new Set([...permissions, ...rules].filter((p) => p.user === user.name).map((p) => p.vhost));
+  const access = (user) => permissions && rules && ([...vhostsOf(user)].join(", ") || html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
   const columns = [
     { title: "Name", sort: "name", cell: (u) => html`<${Link} to=${["users", u.name]}>${u.name}<//>` },
     { title: "Tags", cell: (u) => html`<${Tags} tags=${u.tags} />` },
@@ -67,13 +70,13 @@ const permissionKinds = {
   permissions: {
     title: "Permissions",
     note: "Regular expressions over the names of queues, exchanges, topics and groups.",
-    empty: "Without a role, the user cannot connect to any virtual host.",
+    empty: "Without a role or MQTT rules, the user cannot connect to any virtual host.",
     patterns: { configure: "Configure", write: "Write", read: "Read" },
-    revoked: "The user’s connections to this virtual host are closed.",
+    revoked: "The user’s connections to this virtual host are closed, unless a role or MQTT rules give access.",
   },
   "topic-permissions": {
     title: "Topic permissions",
-    note: "Regular expressions over routing keys. MQTT topics are checked on amq.topic.",
+    note: "Regular expressions over routing keys. Without MQTT rules, MQTT topics are checked on amq.topic.",
     empty: "All routing keys are allowed.",
     patterns: { write: "Write", read: "Read" },
     revoked: "All routing keys on this exchange will be allowed.",
@@ -131,7 +134,11 @@ export function User({ args: [name] }) {
     <${Button} icon="trash" onClick=${() => deleteUser(user)}>Delete<//>`;
   return html`
     <${Page} title=${name} parent=${["Users", "users"]} badges=${user && html`<${Tags} tags=${user.tags} />`} actions=${actions}>
-      <${Loaded} result=${result}>${() => Object.keys(permissionKinds).map((resource) => html`<${Permissions} user=${name} resource=${resource} />`)}<//>
+      <${Loaded} result=${result}>${() => html`
+        ${Object.keys(permissionKinds).map((resource) => html`<${Permissions} user=${name} resource=${resource} />`)}
+        <${MQTTRules} user=${name} />
+        <${RuleTest} key=${name} user=${name} />`}
+      <//>
     <//>`;
 }
 

@@ -1,0 +1,113 @@
+package topology
+
+import (
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// A user with MQTT rules may have a private subscription to any filter, and MayReceive checks its
+// messages. Whatever others can read too, such as a shared subscription or a binding, needs the
+// permission for the whole filter. See "MQTT rules" in docs/reference/access.md.
+
+// AllowPrivateSubscription checks that the user may have an MQTT subscription that is not shared.
+// The caller must pass each of its messages to MayReceive.
+func (c *Client) AllowPrivateSubscription(kind kernel.TopicKind, filter string) error {
+	return c.denied(c.checkPrivateSubscription(kind, filter))
+}
+
+// MaySubscribePrivately reports whether AllowPrivateSubscription would succeed.
+func (c *Client) MaySubscribePrivately(kind kernel.TopicKind, filter string) bool {
+	return c.checkPrivateSubscription(kind, filter) == nil
+}
+
+func (c *Client) checkPrivateSubscription(kind kernel.TopicKind, filter string) error {
+	if c.Rights().HasMQTTRules() && (kind == kernel.Filter || c.MayReadPlain(filter)) {
+		return nil
+	}
+	return c.checkTopic(kind, filter)
+}
+
+// ReadCheck caches what MayReceive knows about one subscription. The zero value is ready to use. It
+// is not safe for concurrent use.
+type ReadCheck struct {
+	serial uint64 // of the Permissions that gave whole
+	whole  bool   // the user may read all that the filter matches
+}
+
+// MayReceive reports whether the user may read a message on an MQTT topic that has matched the
+// filter of a subscription. It does not block or retain topic, and looks at it only if the filter is
+// not wholly permitted.
+func (c *Client) MayReceive(check *ReadCheck, filter, topic string) bool {
+	if !c.hadMQTTRules.Load() && !c.Rights().HasMQTTRules() {
+		return true // the whole filter was authorized, and losing that ends the subscription
+	}
+	p := c.Permissions()
+	r := p.rights
+	if check.serial != p.serial {
+		check.serial = p.serial
+		check.whole = kernel.IsShare(filter) || r.Delegated() || r.HasMQTTRules() && r.MayName(kernel.Read, filter)
+	}
+	if check.whole {
+		return true
+	}
+	// A message from the queue of the filter's name carries its own routing key as the topic.
+	if !kernel.HasWildcard(filter) {
+		topic = filter
+	}
+	if r.HasMQTTRules() {
+		return r.MayReadMessage(topic)
+	}
+	return r.MayExchange(kernel.Read, kernel.ExchangeTopic) && r.MayName(kernel.Read, topic)
+}
+
+// IsDeniedName reports whether the user definitely may not publish to an MQTT topic. It is false if
+// the permission cannot be determined, or if the login is no longer valid.
+func (c *Client) IsDeniedName(name string) bool {
+	p := c.Permissions()
+	if g := p.grant; g != nil && !g.Expires.IsZero() && !time.Now().Before(g.Expires) {
+		return false
+	}
+	r := p.rights
+	allowed := !kernel.IsSystem(name) && !kernel.IsShare(name) && mayPublish(r, name)
+	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok && allowed {
+		allowed = r.May(kernel.Write, queue) && (!hasLevels(queue) || r.MayName(kernel.Write, queue)) ||
+			r.MayExchange(kernel.Write, kernel.DefaultExchangeResource)
+	}
+	return !allowed && r.Definite()
+}
+
+// rulesWithhold reports whether MQTT rules keep the user from reading a queue or Kafka topic whose
+// name has no levels, and which receives the MQTT topic of that name. Most such names are ordinary
+// queues, so it takes a denial, unless the topic exists only for its subscribers.
+func (c *Client) rulesWithhold(name string) bool {
+	r := c.Rights()
+	if !r.HasMQTTRules() || kernel.HasWildcard(name) {
+		return false
+	}
+	topic, ok := c.tenant.Table().Topic(kernel.Plain, name)
+	if !ok || topic.Isolated || !topic.Visible() {
+		return false
+	}
+	d := r.Decide(kernel.Read, name)
+	return !d.Allowed && (d.Rule != nil || topic.Auto)
+}
+
+// BindingFor returns the binding that Bind adds for b. For a user with MQTT rules, a key on
+// kernel.ExchangeTopic is written as an MQTT filter, so that it matches no more topics than were
+// authorized.
+func (c *Client) BindingFor(b kernel.Binding) kernel.Binding {
+	if exact, ok := c.exactBinding(b); ok {
+		return exact
+	}
+	return b
+}
+
+func (c *Client) exactBinding(b kernel.Binding) (_ kernel.Binding, ok bool) {
+	if b.Exchange != kernel.ExchangeTopic || !c.Rights().HasMQTTRules() {
+		return b, false
+	}
+	return routing.AsFilterBinding(b)
+}

@@ -1,0 +1,33 @@
+package mqtt
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// withholds reports whether the user may not read a message that matches a subscription, and counts
+// it if so. The caller holds mu.
+func (s *sender) withholds(f *subscriber, topic string) bool {
+	if s.conn.client.MayReceive(&f.readCheck, f.filter, topic) {
+		return false
+	}
+	s.discard(kernel.DiscardReadDenied, topic)
+	return true
+}
+
+// isDenial reports whether an MQTT 3 publish failed for a permission that the user definitely lacks,
+// so that a retry would fail too.
+func (c *conn) isDenial(topic string, err error) bool {
+	code := kernel.CodeOf(err)
+	refused := code == kernel.CodeAccessRefused || code == kernel.CodeInvalidName && reservedTopic(topic)
+	return c.version != wire.V5 && refused && c.client.IsDeniedName(topic)
+}
+
+// acknowledgeDenial drops an MQTT 3 publish without permission, as Mosquitto does. After a close,
+// the client would resend it forever.
+func (c *conn) acknowledgeDenial(token uint64, topic string, err error) {
+	c.recordRefusal(clientevent.PublishRefused, topic, err)
+	c.out.discard(kernel.DiscardPublishDenied, topic)
+	c.acks.complete(token, nil, false)
+}
