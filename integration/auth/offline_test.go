@@ -110,8 +110,8 @@ func TestRefusedPublishes(t *testing.T) {
 	_, ack := n.resume(t, "willing", "u", "u", func(p *paho.Connect) {
 		p.WillMessage = &paho.WillMessage{Topic: "a", QoS: 1, Retain: true, Payload: []byte("will")}
 	})
-	if ack.ReasonCode != refusedMQTT5 { // at once, rather than lost at the end
-		t.Errorf("unauthorized will: CONNACK 0x%02x", ack.ReasonCode)
+	if ack.ReasonCode != 0 { // it is checked when it is due
+		t.Errorf("unauthorized will: got CONNACK 0x%02x, want 0", ack.ReasonCode)
 	}
 	publish5(t, watcher, "b", "allowed", 2)
 	if m := within(t, watcher.messages, "a message"); string(m.Payload) != "allowed" {

@@ -129,7 +129,7 @@ func TestRevokeMQTTPublish(t *testing.T) {
 	}
 }
 
-// TestRefusedPublish311: version 3.1.1 has no refusal, so the connection ends.
+// TestRefusedPublish311: version 3.1.1 has no refusal, so the message is acknowledged and dropped.
 func TestRefusedPublish311(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -137,8 +137,14 @@ func TestRefusedPublish311(t *testing.T) {
 	lost := make(chan error, 1)
 	c := n.open311(t, "c", "u", func(err error) { lost <- err })
 	harness.WaitToken(t, c.Publish("a", 0, false, "m")) // dropped
-	c.Publish("a", 1, false, "m")
-	_ = within(t, lost, "the end of the connection")
+	for qos := byte(1); qos <= 2; qos++ {
+		harness.WaitToken(t, c.Publish("a", qos, false, "m"))
+	}
+	select {
+	case err := <-lost:
+		t.Errorf("the connection ended with %v, want it open", err)
+	default:
+	}
 }
 
 // TestRevokeKafka revokes permissions between requests and then deletes the user.

@@ -55,6 +55,31 @@ async function whyTheDeviceGetsNothing() {
   await screenshot("session");
 }
 
+async function whichRuleDecides() {
+  await put("users/meter", { password: "secret", tags: "" });
+  await open("Users");
+  await link("meter").click();
+  await button("Set MQTT rules").click();
+  await page.getByRole("dialog").getByLabel("MQTT rules", { exact: true }).fill("allow readwrite dev/{username}/#\ndeny write dev/+/cmd");
+  await button("Save").click();
+  await row("deny write dev/+/cmd");
+  await field("Topic or filter").fill("dev/meter/cmd");
+  await button("Test").click();
+  await row("Read", "allowed", "the rule allow readwrite");
+  await row("Write", "denied", "the rule deny write");
+  await screenshot("mqtt-rules");
+
+  await put("roles/meter-role", { permissions: [{ vhost: "/", mqtt: [{ effect: "allow", access: "read", filter: "m/{username}" }] }] });
+  await open("Roles");
+  await link("meter-role").click();
+  await button("Edit").click();
+  await button("Save").click();
+  await field("Identity").fill("m1");
+  await field("Topic or filter").fill("m/m1");
+  await button("Test").click();
+  await row("Read", "allowed", "of the role meter-role");
+}
+
 async function whereTheRoutingKeyGoes(channel) {
   await channel.assertExchange("events", "topic");
   for (const [queue, key] of [["billing", "order.*"], ["shipping", "order.paid"]]) {
@@ -116,6 +141,7 @@ async function main() {
     const connection = await amqp.connect(`amqp://${amqpAddr}`, { clientProperties: { connection_name: "billing-worker-7" } });
     const channel = await connection.createChannel();
     await whyTheDeviceGetsNothing();
+    await whichRuleDecides();
     await whereTheRoutingKeyGoes(channel);
     await queueDetails(channel);
     assert.deepStrictEqual(problems, []);

@@ -64,10 +64,9 @@ func TestVariablesMatchOneLiteralLevel(t *testing.T) {
 
 	owner := d1x.connect(t, "owner", true)
 	owner.subscribe(t, "dev/d1.x/cmd")
-	// MQTT 3.1.1 refuses a publish by closing the connection.
+	// MQTT 3.1.1 acknowledges a publish that it drops.
 	intruder := d1.connect(t, "intruder", true)
-	intruder.Publish("dev/d1.x/cmd", 1, false, "forged")
-	harness.Wait(t, harness.Timeout, "d1 is disconnected", func() bool { return !intruder.IsConnectionOpen() })
+	harness.WaitToken(t, intruder.Publish("dev/d1.x/cmd", 1, false, "forged"))
 	d1x.publish(t, "dev/d1.x/cmd", "own")
 	equal(t, "messages for d1.x", owner.await(t, "own"), "own")
 }

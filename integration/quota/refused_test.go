@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -34,15 +33,12 @@ func awaitAMQPRefusal(t *testing.T, conn *amqp.Connection, size int) {
 	}
 }
 
-// awaitMQTTRefusal publishes on a new connection and waits until the broker closes that.
+// awaitMQTTRefusal publishes on a new connection and waits for the acknowledgement of the dropped message.
 func awaitMQTTRefusal(v tenant, size int) {
 	v.t.Helper()
-	lost := make(chan error, 1)
-	c := v.mqtt(func(o *mqtt.ClientOptions) {
-		o.SetConnectionLostHandler(func(_ mqtt.Client, err error) { lost <- err })
-	})
-	c.Publish("q", 1, false, make([]byte, size))
-	_ = harness.Receive(v.t, lost)
+	c := v.mqtt()
+	harness.WaitToken(v.t, c.Publish("q", 1, false, make([]byte, size)))
+	c.Disconnect(0)
 }
 
 // At one byte per second, each of the refused publishes would stop the tenant for minutes.

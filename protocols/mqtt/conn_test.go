@@ -64,8 +64,6 @@ func TestConnectRefused(t *testing.T) {
 		{"bad password 3.1.1", edit(v4("a"), func(c *wiretest.ConnectRequest) { c.HasUser, c.User = true, "u" }), "20 00 04"},
 		{"bad password 5", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.HasUser, c.User = true, "u" }), "20 00 86"},
 		{"password without a name", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.HasPassword = true }), "20 00 86"},
-		{"will topic reserved 5", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.Will = will(0, true); c.Will.Topic = "$share/a/b" }), "20 00 87"},
-		{"will topic reserved 3.1.1", edit(v4("a"), func(c *wiretest.ConnectRequest) { c.Will = will(0, true); c.Will.Topic = "$SYS/x" }), "20 00 05"},
 		{"will QoS 3", raw("\x00\x04MQTT\x05\x1e\x00\x3c\x00\x00\x01a\x00\x00\x01w\x00\x00"), "20 00 81"},
 		{"auth method", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.AuthMethod = "SCRAM" }), "20 00 8c"},
 		{"auth data without a method", raw("\x00\x04MQTT\x05\x02\x00\x3c\x04\x16\x00\x01x\x00\x01a"), "20 00 82"},

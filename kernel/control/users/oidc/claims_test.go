@@ -70,3 +70,24 @@ func TestClientIDInAScopeIsTheClaim(t *testing.T) {
 		t.Errorf("without the claim: got %+v, want no rule", got)
 	}
 }
+
+func TestMQTTScopesBecomeRulesOrRefuseTheToken(t *testing.T) {
+	mapping := ClaimMapping{Name: "sub", Scopes: []string{"scope"}}
+	for scope, want := range map[string]string{
+		"mqtt:deny:read:%2F/dev/{username}/{client_id}/#": "dev/{username}/{client_id}/#",
+		"mqtt:deny:readwrite:%2F/{site}/a%20b/+":          "10.0.0.5/a b/+",
+		"mqtt:deny:read:%2F/{path}":                       "",
+		"mqtt:deny:read:%2F/{missing}":                    "",
+		"mqtt:deny:read:%2F/a/#/b":                        "",
+		"mqtt:refuse:read:%2F/a":                          "",
+	} {
+		out, err := mapping.convert(&claims{all: map[string]any{"sub": "anna", "scope": scope, "site": "10.0.0.5", "path": "a/#"}}, "")
+		got := ""
+		if err == nil && out.Rules[0].Tenant == "/" && out.Rules[0].MQTT[0].Deny {
+			got = out.Rules[0].MQTT[0].Filter
+		}
+		if got != want || (err != nil) != (want == "") {
+			t.Errorf("scope %s: got a denial of %q and error %v, want %q", scope, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,176 @@
+package security
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	mqtt "github.com/eclipse/paho.mqtt.golang"
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+)
+
+// rulesCommand runs `trivium mqtt-permission` with the words of line.
+func rulesCommand(t *testing.T, b *harness.Broker, line string, want ...string) {
+	t.Helper()
+	harness.ExpectOutput(t, 0, slices.Concat([]string{"mqtt-permission", "--url", "http://" + b.HTTP}, strings.Fields(line)), want...)
+}
+
+func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	g := guest(b.Addresses)
+	addUser(t, g, "root", "", "%2F")
+	rulesCommand(t, b, "allow --role device readwrite dev/{username}/# id/{client_id} done")
+	g.Expect(t, 201, "PUT", "users/d1", `{"password":"secret-d1","tags":"","roles":["device"]}`)
+	root := connectDevice(t, b.Addresses, "root", "root").subscribe("#")
+	live := connectDevice(t, b.Addresses, "d1", "live").subscribe("dev/d1/#", "id/+", "done")
+	stored := connectDevice(t, b.Addresses, "d1", "stored", persistent).subscribe("#", "#")
+
+	root.publish("dev/d1/key", "1", false)
+	root.publish("dev/d1.x/key", "1", false)
+	root.publish("id/live", "1", false)
+	root.publish("done", "1", false)
+	live.expect("done 1", "dev/d1/key 1", "id/live 1")
+	stored.expect("done 1", "dev/d1/key 1")
+	root.until("done 1")
+
+	rulesCommand(t, b, "deny d1 readwrite dev/+/key")
+	root.publish("dev/d1/key", "2", false)
+	for qos := range byte(3) {
+		harness.WaitToken(t, live.Publish("dev/d1/key", qos, true, "denied"))
+	}
+	live.publish("$SYS/x", "denied", false)
+	live.publish("done", "2", false)
+	live.expect("done 2")
+	stored.expect("done 2")
+	root.expect("done 2", "dev/d1/key 2")
+	if got := b.Discards(t); got["publish_denied"] != 3 || got["read_denied"] == 0 {
+		t.Errorf("discards: got %v, want 3 publish_denied and some read_denied", got)
+	}
+	contains(t, "client events", g.Expect(t, 200, "GET", "client-events", ""), "dev/d1/key")
+	rulesCommand(t, b, "test d1 dev/d1/key", "false", "deny readwrite dev/+/key")
+	rulesCommand(t, b, "test d1 id/x --client-id x", "true", "of the role device")
+
+	exported := g.Expect(t, 200, "GET", "definitions", "")
+	rulesCommand(t, b, "clear d1")
+	rulesCommand(t, b, "clear --role device")
+	g.Expect(t, 204, "POST", "definitions", exported)
+	b.Stop()
+	b.Run()
+	rulesCommand(t, b, "list", "dev/+/key", "id/{client_id}")
+	g.Expect(t, 400, "PUT", "mqtt-permissions/%2F/d1", `{"rules":[{"effect":"deny","access":"read","filter":"a/{user}"}]}`)
+
+	root = connectDevice(t, b.Addresses, "root", "root").subscribe("#")
+	for _, topic := range []string{"later/will", "dev/d1/key"} {
+		_, socket, err := b.OpenMQTT("will", as("d1", "secret-d1"), func(o *mqtt.ClientOptions) { o.SetWill(topic, "gone", 1, false) })
+		harness.Must(t, err)
+		rulesCommand(t, b, "allow d1 write later/#")
+		harness.Must(t, socket.Close())
+		if topic == "later/will" {
+			root.expect("later/will gone")
+		}
+	}
+	harness.Wait(t, harness.Timeout, "the denied will to be counted", func() bool { return b.Discards(t)["will_failed"] == 1 })
+}
+
+func TestDeniedPublishClosesAnMQTT3ConnectionOnRequest(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t, "--mqtt-close-on-denial")
+	addUser(t, guest(b.Addresses), "d1", "", "%2F")
+	rulesCommand(t, b, "allow d1 write own/#")
+	for qos := range byte(3) {
+		d := connectDevice(t, b.Addresses, "d1", "d1")
+		d.Publish("other", qos, false, "x")
+		harness.Wait(t, harness.Timeout, "the connection to close", func() bool { return !d.IsConnectionOpen() })
+	}
+}
+
+func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	g := guest(b.Addresses)
+	addUser(t, g, "root", "", "%2F")
+	api := addUser(t, g, "u", "policymaker", "%2F")
+	rulesCommand(t, b, "allow u readwrite own/# id/{client_id}")
+	rulesCommand(t, b, "deny u readwrite alarm")
+	u, admin := connectAMQP(t, b.Addresses, "u"), connectAMQP(t, b.Addresses, "root")
+	must := func(what string, got, want bool) {
+		t.Helper()
+		if got != want {
+			t.Errorf("%s: got %t, want %t", what, got, want)
+		}
+	}
+	holds := func(who amqpUser, queue string, want ...string) {
+		t.Helper()
+		if got := who.drain(queue); !slices.Equal(got, want) {
+			t.Errorf("queue %s: got %q, want %q", queue, got, want)
+		}
+	}
+
+	// Reading.
+	for _, queue := range []string{"bound", "unrouted"} {
+		u.declare(queue, nil)
+	}
+	for _, queue := range []string{"alarm", "orders", "secret/q"} {
+		admin.declare(queue, nil)
+	}
+	for key, want := range map[string]bool{"own.#": true, "#": false, "*": false, "own.#.x": false, "own/x.#": false, "id/+": false, "secret/#": false} {
+		must("bind with "+key, u.bind("bound", "amq.topic", key), want)
+	}
+	must("share a wide filter", u.declare("$share/g/#", nil), false)
+	u.bind("unrouted", "amq.fanout", "")
+	api.Must(t, "PUT", "policies/%2F/ae", `{"pattern":"^amq\\.topic$","apply-to":"exchanges","definition":{"alternate-exchange":"amq.fanout"}}`)
+	api.Must(t, "PUT", "exchanges/%2F/amq.topic/log", `{"topic":"log"}`)
+	root := connectDevice(t, b.Addresses, "root", "root")
+	for _, topic := range []string{"own/a", "own.x/a", "secret/q", "alarm"} {
+		root.publish(topic, "from "+topic, true)
+	}
+	admin.publish("", "orders", "order")
+	holds(u, "bound", "from own/a")
+	holds(u, "unrouted")
+	holds(u, "alarm")
+	holds(u, "secret/q")
+	holds(u, "orders", "order")
+	for path, want := range map[string]int{"mqtt/retained/%2F": 1, "logs/%2F/log/messages": 1, "logs/%2F/alarm/messages": 0, "logs/%2F/" + url.PathEscape("secret/q") + "/messages": 0} {
+		status, body := api.Call(t, "GET", path, "")
+		if got := strings.Count(body, `"from `); got != want || status == 404 {
+			t.Errorf("GET %s: got %d messages (%d %s), want %d", path, got, status, body, want)
+		}
+	}
+	must("unbind", u.try(func(ch *amqp.Channel) error { return ch.QueueUnbind("bound", "own.#", "amq.topic", nil) }), true)
+	root.publish("own/b", "unbound", false)
+	holds(u, "bound")
+	holds(u, "unrouted", "unbound")
+
+	// Writing.
+	root.subscribe("+/w")
+	admin.declare("watch", nil)
+	admin.bind("watch", "amq.topic", "secret.w")
+	must("publish with a client ID's rule", u.publish("amq.topic", "id.w", "direct"), false)
+	u.try(func(ch *amqp.Channel) error { return ch.ExchangeBind("amq.topic", "", "amq.match", false, nil) })
+	u.declare("dying", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "secret.w"})
+	u.publish("", "dying", "dead letter")
+	harness.Wait(t, harness.Timeout, "the denied dead letter", func() bool { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") > 0 })
+	api.Must(t, "PUT", "topics/%2F/commands", `{}`)
+	api.Must(t, "PUT", "routes/%2F/r", `{"topic":"commands","template":"secret/w"}`)
+	u.publish("", "commands", "route")
+	harness.Wait(t, harness.Timeout, "the refused route", func() bool { return b.Discards(t)["route_failed"] > 0 })
+	api.Must(t, "PUT", "parameters/shovel/%2F/s", `{"value":{"src-uri":"amqp://","src-exchange":"amq.topic","src-exchange-key":"own.in.#",
+		"dest-uri":"amqp://","dest-exchange":"amq.topic","dest-exchange-key":"own.w"}}`)
+	harness.Wait(t, harness.Timeout, "the shovel's binding", func() bool { return strings.Contains(g.Must(t, "GET", "bindings", ""), "own/in/#") })
+	root.publish("own.in/x", "too wide", false)
+	root.publish("own/in/x", "shovel", false)
+	root.expect("own/w shovel")
+	for _, key := range []string{"secret.w", "own.w"} {
+		u.publish("amq.match", key, "bound exchange")
+	}
+	root.expect("own/w bound exchange")
+	holds(admin, "watch")
+}
