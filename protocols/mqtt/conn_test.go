@@ -45,7 +45,6 @@ func TestConnackCapabilities(t *testing.T) {
 
 // TestConnectRefused checks the exact bytes of every CONNECT refusal.
 func TestConnectRefused(t *testing.T) {
-	will := func(qos byte, retain bool) *wire.Will { return &wire.Will{Topic: "w", QoS: qos, Retain: retain} }
 	raw := func(s string) []byte { return append([]byte{0x10, byte(len(s))}, s...) }
 	edit := func(c wiretest.ConnectRequest, f func(*wiretest.ConnectRequest)) []byte { f(&c); return c.Append(nil) }
 	cases := []struct {

@@ -15,7 +15,10 @@ func TestLargePatternsStayWithinCache(t *testing.T) {
 		if m.re != nil {
 			t.Fatalf("matcher %d holds a pattern of %d bytes, want at most %d", i, m.size(), maxHeld)
 		}
-		if name := fmt.Sprint("q", i); !m.match(name) || m.match("other") {
+		name := fmt.Sprint("q", i)
+		own, _ := m.match(name)
+		other, _ := m.match("other")
+		if !own || other {
 			t.Fatalf("matcher %d: want a match of %s alone", i, name)
 		}
 	}

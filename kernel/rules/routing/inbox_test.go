@@ -17,6 +17,7 @@ type writeOnly struct{ Sender }
 func (writeOnly) MayWrite(string) bool   { return true }
 func (writeOnly) MayPublish(string) bool { return false }
 func (writeOnly) MayUseKey(string) bool  { return false }
+func (writeOnly) RulesAllow(string) bool { return true }
 
 func TestRouteToInboxes(t *testing.T) {
 	table := New("/").PutTopic(inboxTopic(1, "#")).PutTopic(inboxTopic(2, ExactPrefix+"dev/+", "hidden", "jobs", AnyDollar+"/#"))
