@@ -173,4 +173,15 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	}
 	root.expect("own/w bound exchange")
 	holds(admin, "watch")
+
+	// A policy does not bring another's shared subscription within reach.
+	denied := b.Metric(t, "trivium_dead_letters_denied_total")
+	admin.declare("$share/g/hidden/#", amqp.Table{"x-message-ttl": 0})
+	api.Must(t, "DELETE", "policies/%2F/ae", "")
+	api.Must(t, "PUT", "policies/%2F/dlx", `{"pattern":"hidden","apply-to":"queues","definition":{"dead-letter-exchange":"amq.fanout"}}`)
+	harness.Wait(t, harness.Timeout, "the withheld dead letter", func() bool {
+		root.publish("hidden/x", "hidden", false)
+		return b.Metric(t, "trivium_dead_letters_denied_total") > denied
+	})
+	must("a dead letter was read", slices.Contains(u.drain("unrouted"), "hidden"), false)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
@@ -93,6 +94,21 @@ func (c *Client) rulesWithhold(name string) bool {
 	}
 	d := r.Decide(kernel.Read, name)
 	return !d.Allowed && (d.Rule != nil || topic.Auto)
+}
+
+// AuthorMayRead reports whether the MQTT rules of a policy's author, if there are any, allow reading
+// the MQTT topics that feed a share group. Otherwise the policy must not redirect its messages.
+func (s *Service) AuthorMayRead(tenant *metacache.Tenant, author string, addr kernel.ShareGroupAddress) bool {
+	c := s.StoredActor(tenant, author)
+	r := c.Rights()
+	return !r.HasMQTTRules() || addr.Kind == kernel.Plain && !c.isGuardedAsMQTT(addr.Topic) || r.MayName(kernel.Read, addr.Topic)
+}
+
+// isGuardedAsMQTT reports whether reading a queue or Kafka topic needs the permission for the MQTT
+// topic of its name.
+func (c *Client) isGuardedAsMQTT(name string) bool {
+	topic, ok := c.tenant.Table().Topic(kernel.Plain, name)
+	return ok && !topic.Isolated && (hasLevels(name) || c.rulesWithhold(name))
 }
 
 // BindingFor returns the binding that Bind adds for b. For a user with MQTT rules, a key on

@@ -323,7 +323,7 @@ func (c *Client) checkTopic(kind kernel.TopicKind, name string) error {
 	if kind != kernel.Plain {
 		return c.checkFilter(name)
 	}
-	if topic, ok := c.tenant.Table().Topic(kind, name); ok && !topic.Isolated && (hasLevels(name) || c.rulesWithhold(name)) {
+	if c.isGuardedAsMQTT(name) {
 		return c.checkMQTTName(kernel.Read, name)
 	}
 	return nil

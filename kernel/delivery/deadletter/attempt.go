@@ -40,6 +40,21 @@ func (a *attempt) retry() {
 	a.batch.Done(a.index, true)
 }
 
+// withhold keeps a letter that the author of the policy that redirects it may not read.
+func (a *attempt) withhold(from topology.Sender) {
+	b := a.batch
+	switch {
+	case a.state().Held:
+		a.hold()
+	case b.Refused:
+		a.drop()
+	default:
+		m := newLetter(b, a.state(), a.s.cfg.Now().Unix()).message(from)
+		a.s.ReportDenied(b.Address.Tenant, from.Declarer, from.Authors, metacache.QueueName(b.Address), m.Exchange, m.Keys[0])
+		a.hold()
+	}
+}
+
 // publish routes the letter, and stores it in the targets that earlier attempts did not reach.
 func (a *attempt) publish(p *publish.Republisher, t *metacache.Tenant, from topology.Sender) {
 	b, state := a.batch, a.state()

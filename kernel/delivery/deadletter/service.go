@@ -70,10 +70,12 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 	cancel()
 	t, ok := s.cfg.View.Tenant(b.Address.Tenant)
 	from := s.cfg.Topology.DeadLetterSender(b.Address)
+	readable := true
 	// The author comes from the batch, like the exchange: the view may have another policy by now.
 	if author := b.Limits.DeadLetterAuthor; author != "" {
 		from.Tenant = b.Address.Tenant
 		from.Authors = []string{author}
+		readable = !ok || s.cfg.Topology.AuthorMayRead(t, author, b.Address)
 	}
 	p := s.cfg.Publish.NewRepublisher(s.ctx.Done(), publish.Eager)
 	for i := range b.Letters {
@@ -83,6 +85,8 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 			a.retry()
 		case !ok:
 			a.drop()
+		case !readable:
+			a.withhold(from)
 		default:
 			a.publish(p, t, from)
 		}
@@ -102,6 +106,6 @@ func (s *Service) ReportDenied(tenant, declarer string, authorSubjects []string,
 	if s.denials.Admit(&users.Denial{By: audit.Actor{User: user}, Tenant: tenant, Name: queue}) {
 		s.cfg.Logger.Warn().Str("vhost", tenant).Str("queue", queue).Str("user", user).Str("exchange", exchange).
 			Str("routing_key", key[:min(len(key), kernel.MaxName)]).Strs("policy_authors", authors).
-			Msg("permission denied: the queue's declarer or a policy's author may not write to the target of a dead letter; the message is kept and retried")
+			Msg("permission denied: the queue's declarer or a policy's author may not move a dead letter to its target; the message is kept and retried")
 	}
 }
