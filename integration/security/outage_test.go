@@ -116,3 +116,14 @@ func TestStoredMessagesWaitForAnUnknownPermission(t *testing.T) {
 		})
 	}
 }
+
+func TestMQTT3PublishIsNotAcknowledgedIfItsPermissionIsUnknown(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b, _ := startFailingBackend(t, func(v url.Values) bool { return v.Get("routing_key") == "state" })
+	c := b.DialMQTT(t, "app", as("app", "secret"))
+	sent := c.Publish("state", 1, false, "m")
+	if sent.WaitTimeout(harness.Timeout) && sent.Error() == nil {
+		t.Error("publish: got a PUBACK, want the connection closed")
+	}
+}
