@@ -60,6 +60,9 @@ type ConsumerOptions struct {
 	Fetches bool
 	// Session is the client id when the consumer belongs to a durable session.
 	Session string
+	// OneCopy makes the consumer of a session's inbox receive a message once, for the subscription
+	// with the highest QoS, however many of them match it.
+	OneCopy bool
 	// Tag names the consumer in listings; Channel is the number of its channel
 	// there, and Prefetch how many records it may hold (0 = unlimited).
 	Tag      string

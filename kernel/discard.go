@@ -63,7 +63,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardDeliveryLimit:  {"delivery_limit", "delivery limit (x-delivery-limit or share.delivery.count.limit) reached and the queue has no dead-letter exchange"},
 	DiscardDeadLetter:     {"dead_letter_failed", "dead-letter target is missing, full or part of a cycle"},
 	DiscardRetention:      {"retention", "topic retention deleted them before the group consumed them"},
-	DiscardSessionBacklog: {"session_backlog", "session backlog exceeds backlog.bytes or backlog.age"},
+	DiscardSessionBacklog: {"session_backlog", "session backlog exceeds backlog.bytes, backlog.messages or backlog.age"},
 	DiscardAbandoned:      {"abandoned", "session ended during a QoS 2 delivery"},
 	DiscardSlowSubscriber: {"slow_subscriber", "subscriber buffer is full (mqtt.subscriber_buffer, memory.mqtt_out)"},
 	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},

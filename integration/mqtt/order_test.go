@@ -109,7 +109,15 @@ func testOverlappingFilters(t *testing.T, c orderCase) {
 	sub := open(t, c.subAt, c.req)
 	sub.subscribe(wire.Filter{Name: c.topic + "/a", QoS: 1}, wire.Filter{Name: c.topic + "/#", QoS: 1}, wire.Filter{Name: c.topic + "/+"})
 	c.pub.burst(50, func(int) (string, byte) { return c.topic + "/a", 1 })
-	sub.wantSeries(50, 3)
+	if sub.version == wire.V5 {
+		sub.wantSeries(50, 3)
+		return
+	}
+	sub.wantSeries(50, 1)
+	open(t, c.subAt, clean(wire.V5)).publish(c.topic+"/b", "last")
+	if m := sub.message(); string(m.Payload) != "last" || m.QoS != 1 {
+		t.Errorf("the only copy: got %q with QoS %d, want the next message with the highest QoS, 1", m.Payload, m.QoS)
+	}
 }
 
 func testMixedSubscriptions(t *testing.T, c orderCase) {

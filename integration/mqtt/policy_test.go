@@ -69,3 +69,12 @@ func TestQueueQoS0KeepsMessagesForOfflineSessions(t *testing.T) {
 	pub.publish("cmd", "one")
 	open(t, b.Addresses, v5("device")).wantMessages(false, "zero", "one")
 }
+
+func TestMQTT3ClientsCanGetACopyForEachFilter(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t, "--mqtt-allow-duplicate-messages")
+	p := open(t, b.Addresses, clean(wire.V311))
+	p.subscribe(wire.Filter{Name: "a"}, wire.Filter{Name: "a/#"})
+	open(t, b.Addresses, clean(wire.V5)).publish("a", "m")
+	p.wantMessages(false, "m", "m")
+}

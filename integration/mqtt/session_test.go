@@ -72,7 +72,11 @@ func TestSessionKept(t *testing.T) {
 		}
 		got := map[string]int{}
 		next := 0
-		for range 52 { // topic/# matches topic too
+		copies := 1
+		if version == wire.V5 {
+			copies = 2 // topic/# matches topic too
+		}
+		for range 50 + copies {
 			m := p.message()
 			p.puback(m, wire.Success)
 			got[string(m.Topic)]++
@@ -83,8 +87,8 @@ func TestSessionKept(t *testing.T) {
 				next++
 			}
 		}
-		if got[topic] != 2 || got[topic+"/x"] != 50 {
-			t.Errorf("counts by topic = %v, want 2 and 50", got)
+		if got[topic] != copies || got[topic+"/x"] != 50 {
+			t.Errorf("counts by topic = %v, want %d and 50", got, copies)
 		}
 		p.quiet()
 		p.bye()

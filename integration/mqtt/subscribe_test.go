@@ -194,3 +194,26 @@ func TestUnsubscribeWithMessagesInFlight(t *testing.T) {
 	p.puback(m, wire.Success)
 	p.quiet()
 }
+
+func TestOnlyFiltersThatOverlapAreLimited(t *testing.T) {
+	const limit = 64
+	root := name("overlap")
+	var overlapping, disjoint []wire.Filter
+	for i := range 2 * limit {
+		levels := strings.NewReplacer("0", "/a", "1", "/+").Replace(fmt.Sprintf("%07b1", i))
+		overlapping = append(overlapping, wire.Filter{Name: root + levels, QoS: 1})
+		disjoint = append(disjoint, wire.Filter{Name: fmt.Sprint(root, i, levels), QoS: 1})
+	}
+	p := open(t, shared, v5(name("c")))
+	if got := p.subscribeID(1, disjoint...); !slices.Equal(got, slices.Repeat([]byte{1}, 2*limit)) {
+		t.Errorf("SUBACK for filters that do not overlap: got % x, want all granted", got)
+	}
+	want := append(slices.Repeat([]byte{1}, limit), slices.Repeat([]byte{0x97}, limit)...)
+	if got := p.subscribeID(1, overlapping...); !slices.Equal(got, want) {
+		t.Errorf("SUBACK for filters that match one topic: got % x, want % x", got, want)
+	}
+	p.unsubscribe(overlapping[0].Name)
+	if got := p.subscribeID(1, overlapping[limit:limit+2]...); !slices.Equal(got, []byte{1, 0x97}) {
+		t.Errorf("SUBACK after UNSUBSCRIBE: got % x, want 01 97", got)
+	}
+}

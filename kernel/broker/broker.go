@@ -199,12 +199,13 @@ func (b *Broker) startServices() {
 	b.delays = delay.New(delay.Config{View: b.View, Host: b.Host, Publish: b.Publish, DeadLetters: b.DeadLetters, Discards: discards, Logger: b.log})
 	b.Shovels = shovel.New(shovel.Config{
 		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
-		Quotas: b.Quotas, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
+		Quotas: b.Quotas, Retained: b.Retained, Transient: b.Transient, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
 	})
 	b.Routes = topicroute.New(topicroute.Config{View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Logger: b.log})
 	b.Inboxes = inbox.New(inbox.Config{
 		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
-		BacklogBytes: cfg.Limits.Sessions.BacklogBytes, BacklogAge: cfg.Limits.Sessions.BacklogAge, QueueQoS0: cfg.Limits.Sessions.QueueQoS0,
+		BacklogBytes: cfg.Limits.Sessions.BacklogBytes, BacklogMessages: cfg.Limits.Sessions.BacklogMessages,
+		BacklogAge: cfg.Limits.Sessions.BacklogAge, QueueQoS0: cfg.Limits.Sessions.QueueQoS0,
 	})
 	b.Sessions = session.New(session.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Transient: b.Transient,

@@ -126,7 +126,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 		Topic: bytes.Clone(req.Topic[:]), Group: []byte(req.Group), Revision: req.Revision, Connection: uint64(req.Connection),
 		Epoch: req.Epoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
 		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
-		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag),
+		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag), OneCopy: o.OneCopy,
 		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Rejoin: uint32(req.Rejoin), Since: o.Since,
 	}
 	if r := o.Replay; r != nil {
@@ -146,7 +146,7 @@ func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 		Rejoin: Rejoin(msg.Rejoin),
 		Options: kernel.ConsumerOptions{
 			AutoSettle: msg.AutoSettle, Exclusive: msg.Exclusive, Pull: msg.Pull, Priority: int(msg.Priority),
-			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Session: string(msg.Session),
+			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Session: string(msg.Session), OneCopy: msg.OneCopy,
 			Tag: string(msg.Tag), Channel: int(msg.Channel), Prefetch: int(msg.Prefetch), Since: msg.Since,
 		},
 	}

@@ -30,7 +30,7 @@ const (
 // WebSocket carries a byte stream in binary messages (RFC 6455). Message boundaries are
 // ignored and compression is not offered. It is safe for concurrent use.
 type WebSocket struct {
-	// Path is where connections are upgraded, e.g. "/mqtt".
+	// Path is where connections are upgraded, e.g. "/mqtt". Empty accepts any path.
 	Path string
 	// Subprotocols lists the supported subprotocols in order of preference. A client must
 	// offer one.
@@ -64,7 +64,7 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 		return nil, fmt.Errorf("%w: %w", errNotHTTP, err)
 	}
 	answer := &response{conn: nc, in: in, header: http.Header{}}
-	if req.URL.Path != w.Path {
+	if w.Path != "" && req.URL.Path != w.Path {
 		http.NotFound(answer, req)
 		return nil, fmt.Errorf("%w: unknown path %.100q", errNotHTTP, req.URL.Path)
 	}

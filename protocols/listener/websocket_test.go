@@ -332,3 +332,12 @@ func TestReadResumesAfterTimeout(t *testing.T) {
 		t.Errorf("read after close: unexpected result %v", err)
 	}
 }
+
+func TestWebSocketWithoutAPathAcceptsAny(t *testing.T) {
+	l := listen(t, Options{WebSocket: &WebSocket{Subprotocols: []string{"mqtt"}}})
+	for _, path := range []string{"/", "/mqtt", "/ws?token=1"} {
+		if _, _, status := upgrade(t, l, path, nil, "mqtt"); status != http.StatusSwitchingProtocols {
+			t.Errorf("status for %s: got %d, want 101", path, status)
+		}
+	}
+}

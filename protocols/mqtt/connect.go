@@ -186,7 +186,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 		c.retainedWill = strings.Clone(will.Topic)
 	}
 	var present bool
-	c.session, present, err = client.Attach(c.ctx, session.Request{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Will: will}, c, c.takeOver)
+	c.session, present, err = client.Attach(c.ctx, session.Request{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Will: will, OneCopy: c.getsOneCopy()}, c, c.takeOver)
 	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Code == kernel.CodeInvalidName && e.Object == "topic" {
 		return newError(wire.TopicNameInvalid, reasonString(err))
 	} else if err != nil {

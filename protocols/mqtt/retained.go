@@ -51,6 +51,9 @@ type retainedStreams struct {
 	again   atomic.Bool // another goroutine asked to send meanwhile
 
 	list []*retainedStream // sender.mu guards it
+	// superseded replaces subscriber.superseded if the connection gets one copy of each message, which
+	// may be for another subscription. sender.mu guards it.
+	superseded map[string]struct{}
 }
 
 // wantsRetained reports whether a SUBSCRIBE asks for retained messages (3.3.1.3). Shared
@@ -75,14 +78,30 @@ func (f *subscriber) expectRetained(sub *kernel.Subscription) {
 	f.awaitsRetained = wantsRetained(sub, false)
 }
 
+// maySupersede reports whether a message for the subscription may replace a retained message that
+// is still to be sent. The caller holds mu.
+func (f *subscriber) maySupersede() bool {
+	c := f.conn
+	return f.awaitsRetained || c.out.win.pauses > 0 && c.getsOneCopy() && !kernel.IsShare(f.filter)
+}
+
+// supersededTopics returns the set in which supersede records topics. The caller holds mu.
+func (f *subscriber) supersededTopics() *map[string]struct{} {
+	if f.conn.getsOneCopy() {
+		return &f.conn.streams.superseded
+	}
+	return &f.superseded
+}
+
 // supersede records that the subscription received a newer retained message on topic, so
 // the older one must not be sent. The caller holds mu.
 func (f *subscriber) supersede(topic []byte) {
-	if f.superseded == nil {
-		f.superseded = make(map[string]struct{})
+	topics := f.supersededTopics()
+	if *topics == nil {
+		*topics = make(map[string]struct{})
 	}
-	if len(f.superseded) < maxSuperseded {
-		f.superseded[string(topic)] = struct{}{}
+	if len(*topics) < maxSuperseded {
+		(*topics)[string(topic)] = struct{}{}
 	}
 }
 
@@ -143,6 +162,9 @@ func (c *conn) endStream(i int) {
 	q.list = q.list[1:]
 	if len(q.list) == 0 {
 		q.list = nil
+		if !s.win.subscribing {
+			q.superseded = nil
+		}
 		q.some.Store(false)
 	}
 	s.releasePage(st)
@@ -325,7 +347,7 @@ func (s *sender) hasSpace() bool { return !s.closed && s.backlog()+s.heldBytes <
 // retained writes one retained message, with RETAIN set (3.3.1-8). It returns false
 // if it has to wait for the window. mu is held.
 func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) bool {
-	if _, outdated := st.parent.superseded[r.Name]; outdated || s.withholds(st.parent, r.Name) {
+	if _, outdated := (*st.parent.supersededTopics())[r.Name]; outdated || s.withholds(st.parent, r.Name) {
 		return true
 	}
 	m, f := s.scratch(), st.subscriber

@@ -165,7 +165,7 @@ func (s *sender) deliver(f *subscriber, d *kernel.Delivery, now int64) {
 		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
-	if f.awaitsRetained && m.retain {
+	if m.retain && f.maySupersede() {
 		f.supersede(m.topic)
 	}
 	if m.expired(now) {

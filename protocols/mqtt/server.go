@@ -117,6 +117,9 @@ type Config struct {
 	// CloseOnDenial closes an MQTT 3 connection that publishes without permission. Otherwise the
 	// message is acknowledged and dropped. MQTT-3.3.5-2 allows both.
 	CloseOnDenial bool
+	// AllowDuplicates sends an MQTT 3 client a copy of a message for each subscription that matches,
+	// as for MQTT 5. Otherwise it gets one, because it cannot tell which subscription a copy is for.
+	AllowDuplicates bool
 }
 
 // Server serves MQTT on any number of listeners. Safe for concurrent use.
@@ -133,6 +136,7 @@ type Server struct {
 	certificateFirst bool
 	clientIDs        ClientIDRule
 	closeOnDenial    bool
+	allowDuplicates  bool
 	queued           *listener.Memory // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *listener.Memory // bytes of Limits.InTotal
 
@@ -145,6 +149,7 @@ type Server struct {
 func NewServer(c Config) *Server {
 	s := newServer(brokerNode{c.Broker}, c.Limits, c.Logger)
 	s.certificateFirst = c.CertificateFirst
+	s.allowDuplicates = c.AllowDuplicates
 	s.clientIDs = c.ClientIDs
 	s.closeOnDenial = c.CloseOnDenial
 	return s

@@ -16,6 +16,9 @@ import (
 // gathered for one commit.
 const pipelinedFilters = 1024
 
+// getsOneCopy reports whether overlapping subscriptions share one copy of a message (3.3.4-2).
+func (c *conn) getsOneCopy() bool { return c.version != wire.V5 && !c.server.allowDuplicates }
+
 // takeNext returns the body of the next packet if it has been received and has type pt.
 func (c *conn) takeNext(pt byte) (body []byte, ok bool) {
 	const flags = 2 // of SUBSCRIBE and UNSUBSCRIBE
@@ -84,6 +87,7 @@ func (c *conn) parseSubscribe(body []byte) (subscribeRequest, error) {
 func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 	var specs []session.Spec
 	for _, req := range batch {
+		specs = slices.Grow(specs, len(req.subs))
 		for _, sub := range req.subs {
 			f := newSubscriber(c, sub)
 			f.expectRetained(&sub)
@@ -109,7 +113,7 @@ func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 		}
 		f := specs[i].To.(*subscriber)
 		c.addSubscriber(f, r)
-		if wantsRetained(&specs[i].Subscription, r.Existed) {
+		if !r.NoRetained && wantsRetained(&specs[i].Subscription, r.Existed) {
 			c.startRetained(f, "")
 		} else {
 			f.clearSuperseded()
@@ -123,6 +127,9 @@ func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 func (s *sender) beginSubscribe() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if len(s.conn.streams.list) == 0 {
+		s.conn.streams.superseded = nil
+	}
 	s.win.pauses++
 	s.win.subscribing = true
 }
@@ -307,7 +314,8 @@ func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 	}
 	for _, name := range filters {
 		if f := c.subscribers[name]; f != nil {
-			c.removeSubscriber(f, false)
+			// The queue may hold the only copy of a message that another subscription matches.
+			c.removeSubscriber(f, c.getsOneCopy() && f.consumer == nil && len(c.subscribers) > 1)
 			c.out.finishInFlight(f, copies)
 		}
 	}

@@ -127,7 +127,7 @@ func (f *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	if s.withholds(f, m.Name) {
 		return true
 	}
-	if f.awaitsRetained && isRetained(m.Record) {
+	if f.maySupersede() && isRetained(m.Record) {
 		f.supersede(bytesOf(m.Name))
 	}
 	return s.sendTransient(f, m)

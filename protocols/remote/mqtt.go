@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/eclipse/paho.golang/packets"
@@ -37,36 +38,78 @@ type mqttConn struct {
 	socket  net.Conn
 	session *state.State
 	limits  *paho.ConnackProperties
+	failure
+}
 
+// failure records why a connection has ended.
+type failure struct {
 	lose   sync.Once
 	lost   chan struct{}
 	reason error // set before lost is closed
 }
 
-func (c *mqttConn) fail(reason error) {
+func (c *failure) fail(reason error) {
 	c.lose.Do(func() {
 		c.reason = reason
 		close(c.lost)
 	})
 }
 
-// dial connects. It completes config and connect. buffer is nil for a target.
-func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, config paho.ClientConfig, connect *paho.Connect) error {
+// errMQTTVersion means that a broker has refused the protocol level of a CONNECT.
+var errMQTTVersion = errors.New("the broker does not support this version of MQTT")
+
+// openMQTT opens an endpoint with the version that its URI names. By default that is 5, or 3.1.1 if
+// the broker says that it lacks 5. Other failures must not cost the messages their properties.
+func openMQTT[T any](ctx context.Context, spec *shovel.Spec, u *url.URL, v5, v3 func(context.Context, *shovel.Spec, *url.URL) (T, error)) (T, error) {
+	version := u.Query().Get(shovel.ParameterVersion)
+	if version != shovel.MQTT311 {
+		opened, err := v5(ctx, spec, u)
+		if version != "" || !errors.Is(err, errMQTTVersion) {
+			return opened, err
+		}
+	}
+	return v3(ctx, spec, u)
+}
+
+func dialMQTTSocket(ctx context.Context, u *url.URL) (net.Conn, error) {
 	secure, err := tlsConfig(u)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var socket net.Conn
-	if address := hostPort(u, "1883", "8883"); secure != nil {
-		socket, err = (&tls.Dialer{Config: secure}).DialContext(ctx, "tcp", address)
-	} else {
-		socket, err = new(net.Dialer).DialContext(ctx, "tcp", address)
+	address := hostPort(u, "1883", "8883")
+	if secure != nil {
+		return (&tls.Dialer{Config: secure}).DialContext(ctx, "tcp", address)
 	}
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
+
+// connackWatch notes whether a broker answers with the CONNACK by which MQTT 3 refuses a protocol
+// level. The library for MQTT 5 takes that for a malformed packet.
+type connackWatch struct {
+	net.Conn
+	start   []byte // the first bytes that were read
+	refused atomic.Bool
+}
+
+func (c *connackWatch) Read(b []byte) (int, error) {
+	const refusal = "\x20\x02\x00\x01"
+	n, err := c.Conn.Read(b)
+	if missing := len(refusal) - len(c.start); missing > 0 {
+		c.start = append(c.start, b[:min(n, missing)]...)
+		c.refused.Store(string(c.start) == refusal)
+	}
+	return n, err
+}
+
+// dial connects. It completes config and connect. buffer is nil for a target.
+func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, config paho.ClientConfig, connect *paho.Connect) error {
+	socket, err := dialMQTTSocket(ctx, u)
 	if err != nil {
 		return err
 	}
+	watch := &connackWatch{Conn: socket}
 	config.PingHandler = paho.NewDefaultPinger()
-	socket = buffer.limit(socket, config.PingHandler.PingResp) // a PINGRESP cannot be read during a pause
+	socket = buffer.limit(watch, config.PingHandler.PingResp) // a PINGRESP cannot be read during a pause
 	c.socket, c.session = packets.NewThreadSafeConn(socket), state.NewInMemory()
 	c.lost = make(chan struct{})
 	config.Conn, config.Session = c.socket, c.session
@@ -85,8 +128,13 @@ func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, confi
 	ack, err := c.client.Connect(ctx, connect)
 	if err != nil {
 		_ = socket.Close() // the library may have closed it
-		if ack != nil {
+		switch {
+		case watch.refused.Load(), ack != nil && ack.ReasonCode == packets.ConnackUnsupportedProtocolVersion:
+			err = errMQTTVersion
+		case ack != nil:
 			err = fmt.Errorf("the broker has refused the connection with reason code %#x", ack.ReasonCode)
+		case isHangUp(err):
+			err = fmt.Errorf("%w; if the broker lacks MQTT 5, add version=3.1.1 to the URI", err)
 		}
 		return err
 	}

@@ -1,5 +1,5 @@
 // Package remote connects shovels to other brokers, as a client: AMQP 0-9-1 with amqp091-go, MQTT 5
-// with paho.golang, and Kafka with franz-go. It converts messages as the adapters do.
+// with paho.golang, MQTT 3.1.1 with the packets of paho.mqtt.golang, and Kafka with franz-go. It converts messages as the adapters do.
 package remote
 
 import (
@@ -43,7 +43,7 @@ func (Dialer) OpenSource(ctx context.Context, spec *shovel.Spec, uri string, fro
 	defer cancel()
 	switch spec.Source.Protocol {
 	case shovel.MQTT:
-		return openMQTTSource(ctx, spec, u)
+		return openMQTT(ctx, spec, u, openMQTTSource, openMQTT3Source)
 	case shovel.Kafka:
 		return openKafkaSource(ctx, spec, u, from.Position)
 	}
@@ -60,7 +60,7 @@ func (Dialer) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) (sh
 	defer cancel()
 	switch spec.Target.Protocol {
 	case shovel.MQTT:
-		return openMQTTTarget(ctx, spec, u)
+		return openMQTT(ctx, spec, u, openMQTTTarget, openMQTT3Target)
 	case shovel.Kafka:
 		return openKafkaTarget(ctx, spec, u)
 	}

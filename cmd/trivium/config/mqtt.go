@@ -13,7 +13,7 @@ type MQTT struct {
 	TLSListen        Address       `key:"tls_listen" default:"off" about:"MQTT over TLS listen address (''host:port'' or off), usually port 8883"`
 	WSListen         Address       `key:"ws_listen" default:"off" about:"MQTT over WebSocket listen address (''host:port'' or off), usually port 8083"`
 	WSSListen        Address       `key:"wss_listen" default:"off" about:"MQTT over secure WebSocket listen address (''host:port'' or off), usually port 8084"`
-	WSPath           string        `key:"ws_path" default:"/mqtt" about:"URL ''path'' of the MQTT WebSocket endpoint"`
+	WSPath           string        `key:"ws_path" about:"the only URL ''path'' at which MQTT over WebSocket is served; empty accepts any"`
 	WSOrigins        []string      `key:"ws_origins" about:"web ''origins'' besides the broker's own host that may connect over WebSocket, such as https://app.example.com; * allows all"`
 	ProxyProtocol    string        `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether MQTT connections start with a PROXY protocol header"`
 	ClientAuth       string        `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for MQTT over TLS; empty uses tls.client_auth"`
@@ -40,6 +40,8 @@ type MQTT struct {
 	MaxSubscriptions       int           `key:"max_subscriptions" default:"20000" min:"1" max:"100000" about:"maximum subscriptions per MQTT session, and filters per SUBSCRIBE or UNSUBSCRIBE"`
 	MaxSubscriptionBytes   Bytes         `key:"max_subscription_bytes" default:"4MiB" min:"1" max:"134217728" about:"maximum total length of the filters of an MQTT session"`
 	MaxFilterLevels        int           `key:"max_filter_levels" default:"200" min:"1" max:"65536" about:"maximum levels in the filter of an MQTT subscription"`
+	MaxOverlappingFilters  int           `key:"max_overlapping_filters" default:"64" min:"1" max:"100000" about:"maximum filters with wildcards of a persistent MQTT session that can match one topic"`
+	AllowDuplicateMessages bool          `key:"allow_duplicate_messages" default:"false" about:"send an MQTT 3 client a copy of a message for each of its subscriptions that matches, instead of one"`
 	MaxUserProperties      int           `key:"max_user_properties" default:"1024" min:"1" max:"16384" about:"maximum user properties per MQTT CONNECT, will, PUBLISH, SUBSCRIBE or UNSUBSCRIBE"`
 	MaxAwaitingPubrel      int           `key:"max_awaiting_pubrel" default:"8192" min:"1" max:"65535" about:"maximum QoS 2 publishes awaiting PUBREL per MQTT session"`
 	MaxAwaitingPubrelTotal int           `key:"max_awaiting_pubrel_total" default:"2000000" min:"1" about:"maximum QoS 2 publishes awaiting PUBREL over all MQTT sessions"`
@@ -50,7 +52,7 @@ type MQTT struct {
 
 func (m *MQTT) check(p *problems) {
 	wholeSeconds(p, "mqtt.max_keep_alive", m.MaxKeepAlive)
-	if m.WSPath == "" || m.WSPath[0] != '/' {
+	if m.WSPath != "" && m.WSPath[0] != '/' {
 		p.add("mqtt.ws_path", "%q does not begin with /", m.WSPath)
 	}
 	for _, origin := range m.WSOrigins {

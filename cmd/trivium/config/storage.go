@@ -30,8 +30,9 @@ type Retained struct {
 
 // Backlog limits the messages queued for a persistent MQTT session.
 type Backlog struct {
-	Bytes Bytes         `key:"bytes" default:"256MiB" min:"1" about:"maximum size of messages queued for an MQTT session per filter; above it the oldest are dropped"`
-	Age   time.Duration `key:"age" default:"168h" min:"1s" about:"maximum age of messages queued for an MQTT session"`
+	Bytes    Bytes         `key:"bytes" default:"256MiB" min:"1" about:"maximum size of messages queued for an MQTT session; above it the oldest are dropped"`
+	Messages int           `key:"messages" default:"0" min:"0" about:"maximum number of messages queued for an MQTT session; above it the oldest are dropped; 0 = no limit"`
+	Age      time.Duration `key:"age" default:"168h" min:"1s" about:"maximum age of messages queued for an MQTT session"`
 }
 
 // Limits returns the limits for the broker.
@@ -40,12 +41,12 @@ func (c *Config) Limits() broker.Limits {
 		Topology: topology.Limits{Topics: c.Topics.Max, Routes: c.Topics.MaxRoutes},
 		Retained: retained.Limits{Messages: c.Retained.Messages, Bytes: int64(c.Retained.Bytes)},
 		Sessions: session.Limits{
-			BacklogBytes: int64(c.Backlog.Bytes), BacklogAge: c.Backlog.Age, SystemInterval: c.MQTT.SysInterval,
+			BacklogBytes: int64(c.Backlog.Bytes), BacklogMessages: int64(c.Backlog.Messages), BacklogAge: c.Backlog.Age, SystemInterval: c.MQTT.SysInterval,
 			Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers,
 			UserSessions: c.MQTT.MaxUserSessions, TenantSubscriptions: c.MQTT.MaxVhostSubscriptions, UserSubscriptions: c.MQTT.MaxUserSubscriptions,
 			Expiry: (c.MQTT.MaxSessionExpiry + time.Second - 1).Truncate(time.Second), QueueQoS0: c.MQTT.QueueQoS0,
 			Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
-			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal,
+			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal, Overlap: c.MQTT.MaxOverlappingFilters,
 		},
 		Transactions: transaction.Limits{Timeout: c.Kafka.MaxTransactionTimeout, Expiry: c.Kafka.TransactionalIDExpiry, IDs: c.Kafka.MaxTransactionalIDs},
 	}

@@ -36,7 +36,7 @@ func (n *process) openAMQP(log zerolog.Logger) protocolServer {
 
 func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 	c := n.config
-	return mqtt.NewServer(mqtt.Config{Broker: n.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, ClientIDs: mqtt.ClientIDRule(c.MQTT.ClientID), CloseOnDenial: c.MQTT.CloseOnDenial, Limits: mqtt.Limits{
+	return mqtt.NewServer(mqtt.Config{Broker: n.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, ClientIDs: mqtt.ClientIDRule(c.MQTT.ClientID), CloseOnDenial: c.MQTT.CloseOnDenial, AllowDuplicates: c.MQTT.AllowDuplicateMessages, Limits: mqtt.Limits{
 		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
 		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
 		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),

@@ -20,7 +20,7 @@ func withMosquitto(o *options, run func(*node) error) error {
 		return nil
 	}
 	n, err := newNodeOf(o, func(dir string) (*harness.Broker, error) {
-		return harness.NewMosquitto(bin, dir, "persistence true", "log_dest none")
+		return harness.NewMosquitto(bin, dir, "persistence true", "log_dest none", "max_queued_messages 0")
 	})
 	if err != nil {
 		return err

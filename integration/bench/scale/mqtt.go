@@ -142,19 +142,31 @@ func (m *mqttConn) read() (kind byte, body []byte, err error) {
 
 // subscribe subscribes at QoS 1.
 func (m *mqttConn) subscribe(filters ...string) error {
+	granted, err := m.trySubscribe(filters...)
+	if err == nil && granted != len(filters) {
+		err = fmt.Errorf("got QoS 1 for %d of %d filters", granted, len(filters))
+	}
+	return err
+}
+
+// trySubscribe is subscribe for filters that the broker may refuse.
+func (m *mqttConn) trySubscribe(filters ...string) (granted int, err error) {
 	m.id++
 	body := binary.BigEndian.AppendUint16(nil, m.id)
 	for _, f := range filters {
 		body = append(str(body, f), 1)
 	}
 	if _, err := m.Write(packet(nil, 0x82, body)); err != nil {
-		return err
+		return 0, err
 	}
 	kind, p, err := m.read()
-	if err == nil && (kind != 0x90 || len(p) < 2 || bytes.Count(p[2:], []byte{1}) != len(filters)) {
-		err = fmt.Errorf("got packet %x % x, want a SUBACK that grants QoS 1", kind, p)
+	if err != nil {
+		return 0, err
 	}
-	return err
+	if kind != 0x90 || len(p) < 2 {
+		return 0, fmt.Errorf("got packet %x % x, want SUBACK", kind, p)
+	}
+	return bytes.Count(p[2:], []byte{1}), nil
 }
 
 // publish sends n messages at QoS 1, in batches of several hundred, and waits for their

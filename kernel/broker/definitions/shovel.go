@@ -174,6 +174,7 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	r.read("reconnect-delay", &delay)
 	spec.Prefetch, spec.MaxBackoff = int(prefetch), time.Duration(min(delay, 86400))*time.Second
 	spec.Source.Poll = r.flag("src-poll", false)
+	spec.Source.Retained = r.flag("src-retained", false)
 	spec.ForwardHeaders = r.flag("dest-add-forward-headers", false)
 	spec.TimestampHeader = r.flag("dest-add-timestamp-header", false)
 	spec.KeepAddress = r.flag("dest-keep-address", false)

@@ -1241,6 +1241,7 @@ type ConsumerJoin struct {
 	Replay         *ConsumerReplay        `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
 	Rejoin         uint32                 `protobuf:"varint,19,opt,name=rejoin,proto3" json:"rejoin,omitempty"`
 	Since          int64                  `protobuf:"varint,20,opt,name=since,proto3" json:"since,omitempty"`
+	OneCopy        bool                   `protobuf:"varint,21,opt,name=one_copy,json=oneCopy,proto3" json:"one_copy,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1413,6 +1414,13 @@ func (x *ConsumerJoin) GetSince() int64 {
 		return x.Since
 	}
 	return 0
+}
+
+func (x *ConsumerJoin) GetOneCopy() bool {
+	if x != nil {
+		return x.OneCopy
+	}
+	return false
 }
 
 type ConsumerReplay struct {
@@ -2051,7 +2059,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xda\x04\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xf5\x04\n" +
 	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
@@ -2077,7 +2085,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\bprefetch\x18\x12 \x01(\x03R\bprefetch\x129\n" +
 	"\x06replay\x18\x0e \x01(\v2!.trivium.datagroup.ConsumerReplayR\x06replay\x12\x16\n" +
 	"\x06rejoin\x18\x13 \x01(\rR\x06rejoin\x12\x14\n" +
-	"\x05since\x18\x14 \x01(\x03R\x05since\"\x8e\x01\n" +
+	"\x05since\x18\x14 \x01(\x03R\x05since\x12\x19\n" +
+	"\bone_copy\x18\x15 \x01(\bR\aoneCopy\"\x8e\x01\n" +
 	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
 	"\x06resume\x18\x02 \x03(\x03R\x06resume\x12\x16\n" +

@@ -63,7 +63,7 @@ func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt 
 // JoinInbox adds the consumer of an MQTT session's inbox, for the attachment with the given epoch.
 // It checks no permissions. The consumer reads no share group, so List and Close omit it, and the
 // caller must make it leave. Errors: CodeNotFound, CodeFenced, CodeUnavailable.
-func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, clientID string, epoch uint64, to kernel.Receiver) (datagroup.Consumer, error) {
+func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (datagroup.Consumer, error) {
 	c := &inboxConsumer{receiver: countingReceiver{Receiver: to, counters: s.client.Counters()}}
 	to = &c.receiver
 	if h, ok := c.receiver.Receiver.(kernel.Holder); ok {
@@ -71,7 +71,7 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, clientID str
 	}
 	var err error
 	c.Consumer, err = s.groups.Group(t.Location).Join(ctx, &datagroup.JoinRequest{
-		Topic: t.Topic, Revision: t.Revision, Options: kernel.ConsumerOptions{Session: clientID}, Connection: s.client.ID(), Epoch: epoch,
+		Topic: t.Topic, Revision: t.Revision, Options: opt, Connection: s.client.ID(), Epoch: epoch,
 	}, to)
 	if err != nil {
 		return nil, err

@@ -78,6 +78,28 @@ func (c *Cursor) page() (*retainedpb.PageResponse, error) {
 	return c.s.home(c.tenant).Page(ctx, &c.next)
 }
 
+// probeTimeout bounds Probe, which only saves work.
+const probeTimeout = 250 * time.Millisecond
+
+// Probe reports for each valid filter whether a cursor that was opened now would be empty, which
+// for many filters is much cheaper than opening them. It returns nil if the leader does not answer soon.
+func (s *Service) Probe(ctx context.Context, t *metacache.Tenant, filters [][]byte) (empty []bool) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	req := &retainedpb.ProbeRequest{Scope: []byte(Scope(t)), Filters: filters}
+	var res *retainedpb.ProbeResponse
+	var err error
+	if st := s.store(t.Home().Group); st != nil {
+		res, err = st.Probe(ctx, req)
+	} else {
+		res, err = s.home(t).Probe(ctx, req)
+	}
+	if err != nil {
+		return nil
+	}
+	return res.Empty
+}
+
 // Again rereads one version of a retained message. ok is false if it was replaced, deleted or
 // has expired. Without a leader it fails with CodeUnavailable after two seconds.
 func (s *Service) Again(t *metacache.Tenant, name string, version uint64) (r kernel.Record, ok bool, err error) {

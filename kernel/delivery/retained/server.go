@@ -64,6 +64,21 @@ func (st *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*reta
 	return page, st.checkTerm()
 }
 
+// Probe implements retainedpb.RetainedServer.
+func (st *indexer) Probe(ctx context.Context, req *retainedpb.ProbeRequest) (*retainedpb.ProbeResponse, error) {
+	x, err := st.loadedIndex(ctx, req.Scope)
+	if err != nil {
+		return nil, err
+	}
+	res := &retainedpb.ProbeResponse{Empty: make([]bool, len(req.Filters))}
+	var first [1]Found
+	for i := 0; i < len(req.Filters) && ctx.Err() == nil; i++ {
+		found, _, more := x.Page(NewFilter(string(req.Filters[i])), "", 1, first[:0])
+		res.Empty[i] = len(found) == 0 && !more
+	}
+	return res, st.checkTerm()
+}
+
 // Get implements retainedpb.RetainedServer.
 func (st *indexer) Get(ctx context.Context, req *retainedpb.GetRequest) (*retainedpb.Message, error) {
 	x, err := st.loadedIndex(ctx, req.Scope)

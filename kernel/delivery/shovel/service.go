@@ -15,7 +15,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -42,6 +44,8 @@ type Config struct {
 	Topology   *topology.Service
 	Publish    *publish.Service
 	Quotas     *quota.Service
+	Retained   *retained.Service
+	Transient  *transient.Service
 	Remote     Dialer // nil turns shovels off
 	ClusterID  func() string
 	Discards   *kernel.Discards

@@ -198,6 +198,12 @@ func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, er
 		n, err := source.Lag(ctx)
 		return &boundedSource{Source: source, remaining: n, whenEmpty: true}, err
 	}
+	if e := &t.spec.Source; e.Retained && !e.Remote() && !t.progress.RetainedSent {
+		if err := t.s.cfg.Transient.SyncRetained(ctx); err != nil {
+			return nil, err
+		}
+		source = &retainedSource{Source: source, task: t}
+	}
 	if t.spec.Until == Never || t.spec.IsMove() {
 		return source, nil
 	}

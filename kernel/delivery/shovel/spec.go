@@ -24,6 +24,13 @@ const (
 	Kafka Protocol = "kafka"
 )
 
+// ParameterVersion is the parameter of an MQTT URI that selects the protocol version: MQTT5 or MQTT311.
+const (
+	ParameterVersion = "version"
+	MQTT5            = "5"
+	MQTT311          = "3.1.1"
+)
+
 // Endpoint is the source or the target of a shovel.
 type Endpoint struct {
 	Protocol Protocol `json:"protocol"`
@@ -52,6 +59,9 @@ type Endpoint struct {
 	Stream            bool            `json:"stream,omitempty"`
 	// Poll reads a remote AMQP queue with basic.get. An auto-delete queue then survives the shovel.
 	Poll bool `json:"poll,omitempty"`
+	// Retained makes an MQTT source in this cluster begin with the retained messages of its filter, as
+	// one at another broker always does.
+	Retained bool `json:"retained,omitempty"`
 }
 
 // Remote reports whether the endpoint is at another broker.
@@ -188,6 +198,8 @@ func (s *Spec) checkSource() error {
 		return errors.New("the source needs a topic")
 	case e.Protocol == MQTT && s.Until != Never && s.Until != Counted && e.Remote():
 		return errors.New("the length of a remote MQTT subscription is unknown")
+	case e.Retained && (e.Protocol != MQTT || s.IsMove()):
+		return errors.New("only an MQTT source that is not read to its current length can send retained messages")
 	}
 	return e.check("source")
 }
@@ -249,6 +261,9 @@ func (e *Endpoint) check(side string) error {
 		}
 		if u.Hostname() == "" || !slices.Contains(schemes[e.Protocol], u.Scheme) {
 			return fmt.Errorf("a URI of the %s needs a host and the scheme %s", side, strings.Join(schemes[e.Protocol], " or "))
+		}
+		if e.Protocol == MQTT && !slices.Contains([]string{"", MQTT5, MQTT311}, u.Query().Get(ParameterVersion)) {
+			return fmt.Errorf("the MQTT version of the %s must be %s or %s", side, MQTT5, MQTT311)
 		}
 	}
 	return nil

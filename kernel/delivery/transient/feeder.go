@@ -41,6 +41,7 @@ type Feeder struct {
 	stalls stallTracker
 	copies []remoteCopy // reused
 	sent   []lastBatch  // at most one per link
+	choice *choice      // nil between messages
 }
 
 // lastBatch is the number of the batch that has a Feeder's latest message on a link.
@@ -65,7 +66,7 @@ func NewFeeder(stop <-chan struct{}) Feeder { return Feeder{stop: stop} }
 func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.TransientMessage, receipt Receipt) {
 	for _, l := range list {
 		if l.Link == nil {
-			f.deliver(l, m)
+			f.offer(l, m)
 			continue
 		}
 		to := l.Link.(*link)
@@ -76,6 +77,7 @@ func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.Tra
 		c := &f.copies[i]
 		c.message.Filters, c.reliable = append(c.message.Filters, l.Handle), c.reliable || mustDeliver(l, m)
 	}
+	f.deliverChosen(m)
 	if len(f.copies) == 0 {
 		return
 	}

@@ -147,10 +147,11 @@ func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *t
 			}
 			for _, sub := range s.subscribers(id) {
 				if l := &sub.entry; sub.since <= m.Version && (!plain || l.MayRead(l.Filter)) {
-					feeder.deliver(l, &msg)
+					feeder.offer(l, &msg)
 				}
 			}
 		}
+		feeder.deliverChosen(&msg)
 	}
 	s.mu.Lock()
 	src.delivered++

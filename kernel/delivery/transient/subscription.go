@@ -18,6 +18,9 @@ type Spec struct {
 	// Replaces, if not nil, is the client's subscription to the same filter. It ends, and no
 	// message is missed in between.
 	Replaces *Subscription
+	// Overlap, if not nil, is the same for all subscriptions of the client. Of those that match a
+	// message, only one with the highest QoS gets it.
+	Overlap *Overlap
 }
 
 // Subscription is a non-durable subscription of this node.
@@ -53,9 +56,12 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 		Filter: spec.Filter, QoS: spec.QoS, Handle: spec.Handle, MayRead: c.PlainReader(spec.Filter),
 		Feed: &routing.Feed{
 			To: spec.To, Out: &counters.Out, OutBytes: &counters.OutBytes,
-			Discards: s.cfg.Discards, Tenant: t.Name(), Client: c.Info().ClientID, User: c.Identity().User,
+			Discards: s.cfg.Discards, Tenant: t.Name(), Client: c.Info().ClientID, User: c.Identity().User, Overlap: spec.Overlap,
 		},
 	}}
+	if spec.Overlap != nil && spec.Replaces == nil {
+		spec.Overlap.Add()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := filterKey{t, spec.Filter}

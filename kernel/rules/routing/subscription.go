@@ -16,9 +16,21 @@ type Feed struct {
 	Discards       *kernel.Discards
 	Tenant, Client string
 	User           string // for listings
+	// Overlap is nil if the subscriber gets a copy for each subscription that matches.
+	Overlap *Overlap
 
 	overflowed atomic.Bool
 }
+
+// Overlap is shared by the subscriptions of a client that gets one copy of each message. The zero
+// value is ready to use, and is safe for concurrent use.
+type Overlap struct{ subscriptions atomic.Int32 }
+
+// Add counts a new subscription, before it is routed to.
+func (o *Overlap) Add() { o.subscriptions.Add(1) }
+
+// Possible reports whether the client has had several subscriptions. o may be nil.
+func (o *Overlap) Possible() bool { return o != nil && o.subscriptions.Load() > 1 }
 
 // Offer hands the subscriber a message and reports whether it was taken.
 func (f *Feed) Offer(m *kernel.TransientMessage, handle uint64) bool {

@@ -24,6 +24,102 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ProbeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Scope         []byte                 `protobuf:"bytes,1,opt,name=scope,proto3" json:"scope,omitempty"`
+	Filters       [][]byte               `protobuf:"bytes,2,rep,name=filters,proto3" json:"filters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeRequest) Reset() {
+	*x = ProbeRequest{}
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeRequest) ProtoMessage() {}
+
+func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
+func (*ProbeRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ProbeRequest) GetScope() []byte {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
+}
+
+func (x *ProbeRequest) GetFilters() [][]byte {
+	if x != nil {
+		return x.Filters
+	}
+	return nil
+}
+
+type ProbeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Empty         []bool                 `protobuf:"varint,1,rep,packed,name=empty,proto3" json:"empty,omitempty"` // one for each filter; false if that is not certain
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeResponse) Reset() {
+	*x = ProbeResponse{}
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeResponse) ProtoMessage() {}
+
+func (x *ProbeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeResponse.ProtoReflect.Descriptor instead.
+func (*ProbeResponse) Descriptor() ([]byte, []int) {
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ProbeResponse) GetEmpty() []bool {
+	if x != nil {
+		return x.Empty
+	}
+	return nil
+}
+
 type PageRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Scope  []byte                 `protobuf:"bytes,1,opt,name=scope,proto3" json:"scope,omitempty"` // the tenant, as named in keys
@@ -40,7 +136,7 @@ type PageRequest struct {
 
 func (x *PageRequest) Reset() {
 	*x = PageRequest{}
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[0]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -52,7 +148,7 @@ func (x *PageRequest) String() string {
 func (*PageRequest) ProtoMessage() {}
 
 func (x *PageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[0]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -65,7 +161,7 @@ func (x *PageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PageRequest.ProtoReflect.Descriptor instead.
 func (*PageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{0}
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PageRequest) GetScope() []byte {
@@ -122,7 +218,7 @@ type PageResponse struct {
 
 func (x *PageResponse) Reset() {
 	*x = PageResponse{}
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[1]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -134,7 +230,7 @@ func (x *PageResponse) String() string {
 func (*PageResponse) ProtoMessage() {}
 
 func (x *PageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[1]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -147,7 +243,7 @@ func (x *PageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PageResponse.ProtoReflect.Descriptor instead.
 func (*PageResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{1}
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PageResponse) GetMessages() []*Message {
@@ -191,7 +287,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[2]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -203,7 +299,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[2]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -216,7 +312,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{2}
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Message) GetName() []byte {
@@ -258,7 +354,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[3]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +366,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[3]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +379,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{3}
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetRequest) GetScope() []byte {
@@ -316,7 +412,7 @@ type CountRequest struct {
 
 func (x *CountRequest) Reset() {
 	*x = CountRequest{}
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[4]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +424,7 @@ func (x *CountRequest) String() string {
 func (*CountRequest) ProtoMessage() {}
 
 func (x *CountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[4]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +437,7 @@ func (x *CountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRequest.ProtoReflect.Descriptor instead.
 func (*CountRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{4}
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CountRequest) GetScope() []byte {
@@ -360,7 +456,7 @@ type CountResponse struct {
 
 func (x *CountResponse) Reset() {
 	*x = CountResponse{}
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[5]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +468,7 @@ func (x *CountResponse) String() string {
 func (*CountResponse) ProtoMessage() {}
 
 func (x *CountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[5]
+	mi := &file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +481,7 @@ func (x *CountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountResponse.ProtoReflect.Descriptor instead.
 func (*CountResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{5}
+	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CountResponse) GetMessages() int64 {
@@ -399,7 +495,12 @@ var File_kernel_delivery_retained_retainedpb_retained_proto protoreflect.FileDes
 
 const file_kernel_delivery_retained_retainedpb_retained_proto_rawDesc = "" +
 	"\n" +
-	"2kernel/delivery/retained/retainedpb/retained.proto\x12\x10trivium.retained\x1a\x1ckernel/kernelpb/kernel.proto\"\xb7\x01\n" +
+	"2kernel/delivery/retained/retainedpb/retained.proto\x12\x10trivium.retained\x1a\x1ckernel/kernelpb/kernel.proto\">\n" +
+	"\fProbeRequest\x12\x14\n" +
+	"\x05scope\x18\x01 \x01(\fR\x05scope\x12\x18\n" +
+	"\afilters\x18\x02 \x03(\fR\afilters\"%\n" +
+	"\rProbeResponse\x12\x14\n" +
+	"\x05empty\x18\x01 \x03(\bR\x05empty\"\xb7\x01\n" +
 	"\vPageRequest\x12\x14\n" +
 	"\x05scope\x18\x01 \x01(\fR\x05scope\x12\x16\n" +
 	"\x06filter\x18\x02 \x01(\fR\x06filter\x12\x12\n" +
@@ -426,11 +527,12 @@ const file_kernel_delivery_retained_retainedpb_retained_proto_rawDesc = "" +
 	"\fCountRequest\x12\x14\n" +
 	"\x05scope\x18\x01 \x01(\fR\x05scope\"+\n" +
 	"\rCountResponse\x12\x1a\n" +
-	"\bmessages\x18\x01 \x01(\x03R\bmessages2\xdb\x01\n" +
+	"\bmessages\x18\x01 \x01(\x03R\bmessages2\xa5\x02\n" +
 	"\bRetained\x12E\n" +
 	"\x04Page\x12\x1d.trivium.retained.PageRequest\x1a\x1e.trivium.retained.PageResponse\x12>\n" +
 	"\x03Get\x12\x1c.trivium.retained.GetRequest\x1a\x19.trivium.retained.Message\x12H\n" +
-	"\x05Count\x12\x1e.trivium.retained.CountRequest\x1a\x1f.trivium.retained.CountResponseBCZAgithub.com/trivium-mq/trivium/kernel/delivery/retained/retainedpbb\x06proto3"
+	"\x05Count\x12\x1e.trivium.retained.CountRequest\x1a\x1f.trivium.retained.CountResponse\x12H\n" +
+	"\x05Probe\x12\x1e.trivium.retained.ProbeRequest\x1a\x1f.trivium.retained.ProbeResponseBCZAgithub.com/trivium-mq/trivium/kernel/delivery/retained/retainedpbb\x06proto3"
 
 var (
 	file_kernel_delivery_retained_retainedpb_retained_proto_rawDescOnce sync.Once
@@ -444,27 +546,31 @@ func file_kernel_delivery_retained_retainedpb_retained_proto_rawDescGZIP() []byt
 	return file_kernel_delivery_retained_retainedpb_retained_proto_rawDescData
 }
 
-var file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_kernel_delivery_retained_retainedpb_retained_proto_goTypes = []any{
-	(*PageRequest)(nil),     // 0: trivium.retained.PageRequest
-	(*PageResponse)(nil),    // 1: trivium.retained.PageResponse
-	(*Message)(nil),         // 2: trivium.retained.Message
-	(*GetRequest)(nil),      // 3: trivium.retained.GetRequest
-	(*CountRequest)(nil),    // 4: trivium.retained.CountRequest
-	(*CountResponse)(nil),   // 5: trivium.retained.CountResponse
-	(*kernelpb.Record)(nil), // 6: trivium.kernel.Record
+	(*ProbeRequest)(nil),    // 0: trivium.retained.ProbeRequest
+	(*ProbeResponse)(nil),   // 1: trivium.retained.ProbeResponse
+	(*PageRequest)(nil),     // 2: trivium.retained.PageRequest
+	(*PageResponse)(nil),    // 3: trivium.retained.PageResponse
+	(*Message)(nil),         // 4: trivium.retained.Message
+	(*GetRequest)(nil),      // 5: trivium.retained.GetRequest
+	(*CountRequest)(nil),    // 6: trivium.retained.CountRequest
+	(*CountResponse)(nil),   // 7: trivium.retained.CountResponse
+	(*kernelpb.Record)(nil), // 8: trivium.kernel.Record
 }
 var file_kernel_delivery_retained_retainedpb_retained_proto_depIdxs = []int32{
-	2, // 0: trivium.retained.PageResponse.messages:type_name -> trivium.retained.Message
-	6, // 1: trivium.retained.Message.record:type_name -> trivium.kernel.Record
-	0, // 2: trivium.retained.Retained.Page:input_type -> trivium.retained.PageRequest
-	3, // 3: trivium.retained.Retained.Get:input_type -> trivium.retained.GetRequest
-	4, // 4: trivium.retained.Retained.Count:input_type -> trivium.retained.CountRequest
-	1, // 5: trivium.retained.Retained.Page:output_type -> trivium.retained.PageResponse
-	2, // 6: trivium.retained.Retained.Get:output_type -> trivium.retained.Message
-	5, // 7: trivium.retained.Retained.Count:output_type -> trivium.retained.CountResponse
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
+	4, // 0: trivium.retained.PageResponse.messages:type_name -> trivium.retained.Message
+	8, // 1: trivium.retained.Message.record:type_name -> trivium.kernel.Record
+	2, // 2: trivium.retained.Retained.Page:input_type -> trivium.retained.PageRequest
+	5, // 3: trivium.retained.Retained.Get:input_type -> trivium.retained.GetRequest
+	6, // 4: trivium.retained.Retained.Count:input_type -> trivium.retained.CountRequest
+	0, // 5: trivium.retained.Retained.Probe:input_type -> trivium.retained.ProbeRequest
+	3, // 6: trivium.retained.Retained.Page:output_type -> trivium.retained.PageResponse
+	4, // 7: trivium.retained.Retained.Get:output_type -> trivium.retained.Message
+	7, // 8: trivium.retained.Retained.Count:output_type -> trivium.retained.CountResponse
+	1, // 9: trivium.retained.Retained.Probe:output_type -> trivium.retained.ProbeResponse
+	6, // [6:10] is the sub-list for method output_type
+	2, // [2:6] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
 	2, // [2:2] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
@@ -475,14 +581,14 @@ func file_kernel_delivery_retained_retainedpb_retained_proto_init() {
 	if File_kernel_delivery_retained_retainedpb_retained_proto != nil {
 		return
 	}
-	file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[0].OneofWrappers = []any{}
+	file_kernel_delivery_retained_retainedpb_retained_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_delivery_retained_retainedpb_retained_proto_rawDesc), len(file_kernel_delivery_retained_retainedpb_retained_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	Retained_Page_FullMethodName  = "/trivium.retained.Retained/Page"
 	Retained_Get_FullMethodName   = "/trivium.retained.Retained/Get"
 	Retained_Count_FullMethodName = "/trivium.retained.Retained/Count"
+	Retained_Probe_FullMethodName = "/trivium.retained.Retained/Probe"
 )
 
 // RetainedClient is the client API for Retained service.
@@ -37,6 +38,8 @@ type RetainedClient interface {
 	// Get returns one version of a message. It has no record if it was replaced, deleted or has expired.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*Message, error)
 	Count(ctx context.Context, in *CountRequest, opts ...grpc.CallOption) (*CountResponse, error)
+	// Probe finds the filters that match no message.
+	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error)
 }
 
 type retainedClient struct {
@@ -77,6 +80,16 @@ func (c *retainedClient) Count(ctx context.Context, in *CountRequest, opts ...gr
 	return out, nil
 }
 
+func (c *retainedClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProbeResponse)
+	err := c.cc.Invoke(ctx, Retained_Probe_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RetainedServer is the server API for Retained service.
 // All implementations should embed UnimplementedRetainedServer
 // for forward compatibility.
@@ -88,6 +101,8 @@ type RetainedServer interface {
 	// Get returns one version of a message. It has no record if it was replaced, deleted or has expired.
 	Get(context.Context, *GetRequest) (*Message, error)
 	Count(context.Context, *CountRequest) (*CountResponse, error)
+	// Probe finds the filters that match no message.
+	Probe(context.Context, *ProbeRequest) (*ProbeResponse, error)
 }
 
 // UnimplementedRetainedServer should be embedded to have
@@ -105,6 +120,9 @@ func (UnimplementedRetainedServer) Get(context.Context, *GetRequest) (*Message, 
 }
 func (UnimplementedRetainedServer) Count(context.Context, *CountRequest) (*CountResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Count not implemented")
+}
+func (UnimplementedRetainedServer) Probe(context.Context, *ProbeRequest) (*ProbeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
 }
 func (UnimplementedRetainedServer) testEmbeddedByValue() {}
 
@@ -180,6 +198,24 @@ func _Retained_Count_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Retained_Probe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ProbeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RetainedServer).Probe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Retained_Probe_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RetainedServer).Probe(ctx, req.(*ProbeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Retained_ServiceDesc is the grpc.ServiceDesc for Retained service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -198,6 +234,10 @@ var Retained_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Count",
 			Handler:    _Retained_Count_Handler,
+		},
+		{
+			MethodName: "Probe",
+			Handler:    _Retained_Probe_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -337,6 +337,7 @@ type Progress struct {
 	Unroutable    uint64                 `protobuf:"varint,9,opt,name=unroutable,proto3" json:"unroutable,omitempty"`
 	DeadLettered  uint64                 `protobuf:"varint,10,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	Sample        *Sample                `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
+	RetainedSent  bool                   `protobuf:"varint,12,opt,name=retained_sent,json=retainedSent,proto3" json:"retained_sent,omitempty"` // the target has the messages that were retained when the shovel began
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,6 +449,13 @@ func (x *Progress) GetSample() *Sample {
 	return nil
 }
 
+func (x *Progress) GetRetainedSent() bool {
+	if x != nil {
+		return x.RetainedSent
+	}
+	return false
+}
+
 // Sample is what a shovel expects of its next message, to tell how many fit into its target.
 type Sample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -552,7 +560,7 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +
 	"\fRoomResponse\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x03R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\x8f\x04\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xb4\x04\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\x04R\x05moved\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -567,7 +575,8 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"unroutable\x12#\n" +
 	"\rdead_lettered\x18\n" +
 	" \x01(\x04R\fdeadLettered\x12.\n" +
-	"\x06sample\x18\v \x01(\v2\x16.trivium.shovel.SampleR\x06sample\x1a7\n" +
+	"\x06sample\x18\v \x01(\v2\x16.trivium.shovel.SampleR\x06sample\x12#\n" +
+	"\rretained_sent\x18\f \x01(\bR\fretainedSent\x1a7\n" +
 	"\tNextEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a6\n" +

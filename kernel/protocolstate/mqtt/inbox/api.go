@@ -24,10 +24,10 @@ type Config struct {
 	Host     *leader.Host
 	Topology *topology.Service
 	Discards *kernel.Discards
-	// BacklogBytes and BacklogAge limit the backlog of one filter. Beyond them the oldest messages
-	// are dropped.
-	BacklogBytes int64
-	BacklogAge   time.Duration
+	// BacklogBytes, BacklogMessages and BacklogAge limit the backlog of a session; 0 means no limit.
+	// Beyond them the oldest messages are dropped, within some seconds. Expired ones do not count.
+	BacklogBytes, BacklogMessages int64
+	BacklogAge                    time.Duration
 	// QueueQoS0 keeps QoS 0 messages for sessions that are offline.
 	QueueQoS0 bool
 	Now       func() time.Time

@@ -19,9 +19,10 @@ type appender struct {
 	names   []byte // the value of kernel.InboxHeader
 	record  kernel.Record
 
-	last       decision
-	lastNames  []byte
-	lastWanted bool
+	last        decision
+	lastNames   []byte
+	lastWanted  bool
+	lastMatched bool
 }
 
 // decision holds what, apart from its names, decides whether a message is stored.
@@ -33,29 +34,34 @@ type decision struct {
 
 var appenders = sync.Pool{New: func() any { return new(appender) }}
 
-// wanted sets the names of a message, and reports whether a subscription may want it. b is nil if
-// the topic was deleted.
-func (p *appender) wanted(b *box, names []kernel.InboxName, qos0, anyOnline bool) bool {
+// wanted sets the names of a message, and reports whether a subscription may want it, and whether
+// one may match it. b is nil if the topic was deleted.
+func (p *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
 	p.names = appendNames(p.names[:0], names)
 	if b == nil {
-		return false
+		return false, false
 	}
 	if !b.exact.Load() {
-		return true
+		return true, true
 	}
 	l := b.lists
-	d := decision{l, l.generation.Load(), qos0, anyOnline || b.anyOnline()}
+	d := decision{l, l.generation.Load(), qos0, b.anyOnline()}
 	if d != p.last || !bytes.Equal(p.names, p.lastNames) {
 		p.last = d
 		p.lastNames = append(p.lastNames[:0], p.names...)
 		p.lastWanted = false
 		l.matchMu.RLock()
-		for _, m := range p.matcher.match(l.index, names) {
+		matches := p.matcher.match(l.index, names)
+		p.lastMatched = len(matches) > 0
+		for _, m := range matches {
 			p.lastWanted = p.lastWanted || l.wants(m.filter, qos0, d.anyOnline)
 		}
 		l.matchMu.RUnlock()
 	}
-	return p.lastWanted || !b.store.HasLease() // another leader may have more subscriptions
+	if p.lastWanted || !b.store.HasLease() { // another leader may have more subscriptions
+		return true, true
+	}
+	return false, p.lastMatched
 }
 
 // Match implements leader.Inboxes.
@@ -69,7 +75,8 @@ func (x *Inboxes) Match(ctx context.Context, topic kernel.TopicID, names []kerne
 	}
 	p := appenders.Get().(*appender)
 	defer appenders.Put(p)
-	return p.wanted(b, names, false, true), nil
+	_, matched := p.wanted(b, names, false)
+	return matched, nil
 }
 
 // Append implements leader.Inboxes.
@@ -78,11 +85,11 @@ func (x *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel.
 	defer p.recycle()
 	replica := x.leader.Store()
 	b := x.box(a.Targets.Partitions[0].Topic)
-	qos0 := isQoS0(a.Record)
-	if !p.wanted(b, a.Names, qos0, false) {
+	wanted, matched := p.wanted(b, a.Names, isQoS0(a.Record))
+	if !wanted {
 		x.service.skipped.Add(1)
 		// A message that only offline sessions subscribe to has subscribers nevertheless.
-		return skip(replica, a, !p.wanted(b, a.Names, qos0, true), done, token)
+		return skip(replica, a, !matched, done, token)
 	}
 	if a.Batch != nil {
 		x.service.stored.Add(uint64(kernel.Batch(a.Batch).Count()))

@@ -59,6 +59,10 @@ type box struct {
 	indexed  int64             // the lists have all earlier records; -1 until loaded
 	stalled  []*consumer       // wait for the lease, the end of a pause or a readable log
 	saver    saver
+	widest   int   // the most subscriptions that a session has had
+	largest  usage // no session has more stored entries, as of the sweeper's last scan
+	added    bool  // a block was added since the sweeper's last scan
+	grown    bool  // that scan, or an earlier one, found blocks that the limiter has not seen
 
 	watermark    atomic.Int64 // the blocks have all earlier records that are needed
 	storedBytes  atomic.Int64 // the sum of filter.bytes
@@ -259,6 +263,7 @@ func (b *box) evict(s *session) {
 
 // register adds the subscriptions of a stored session to the lists. The caller holds mu.
 func (b *box) register(s *session) {
+	b.widest = max(b.widest, len(s.subs))
 	s.eachFloor(b.lists, func(sub *subscription, floor int64) {
 		sub.floor = floor
 		b.lists.add(sub)

@@ -26,18 +26,24 @@ type compactor struct {
 	next  time.Time // of the next call without a change
 }
 
-// run also rebuilds the superset, which is slow too.
+// run also rebuilds the superset and limits the sessions, which is slow too.
 func (c *compactor) run() {
 	coverage := c.x.coverageOf(c.tenant)
-	for pause := compactInterval; kernel.Sleep(c.ctx, pause); {
-		scanned, err := c.compact()
+	limiter := &limiter{box: c.box}
+	var next time.Time // of a compaction
+	for kernel.Sleep(c.ctx, compactInterval) {
+		err := limiter.run()
+		if err == nil && !time.Now().Before(next) {
+			var scanned time.Duration
+			scanned, err = c.compact()
+			next = time.Now().Add(min(scanRatio*scanned, maxCompactPause))
+		}
 		if err == nil {
 			err = coverage.maintain(c.box)
 		}
 		if err != nil && c.ctx.Err() == nil && !kernel.Unserved(err) {
 			c.x.service.warnings.Warn().Err(err).Str("vhost", c.tenant).Msg("failed to free the space of MQTT session messages; will retry")
 		}
-		pause = min(max(compactInterval, scanRatio*scanned), maxCompactPause)
 	}
 }
 

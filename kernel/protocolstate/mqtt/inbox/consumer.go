@@ -56,6 +56,7 @@ func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, e
 	}
 	c := &consumer{box: b, session: s, to: to, epoch: req.Epoch, stopped: stopped}
 	s.consumer = c
+	s.oneCopy = req.Options.OneCopy
 	var lost []kernel.RecordID
 	for _, r := range req.Held {
 		if !c.claim(r) {

@@ -20,6 +20,7 @@ const (
 
 // courier holds the buffers of one Deliver call.
 type courier struct {
+	due    []*subscription // whose next entry may be the session's next record
 	picked []delivery
 	views  []kernel.View
 	batch  []kernel.Delivery
@@ -40,6 +41,7 @@ func (r *courier) deliver(c *consumer, recent []kernel.View) {
 		err = r.pick(c)
 	}
 	c.credit -= len(r.picked)
+	clear(r.due[:cap(r.due)])
 	b.mu.Unlock()
 
 	done, size, readErr := r.read(c, recent)
@@ -69,54 +71,117 @@ func (r *courier) pick(c *consumer) error {
 	b.moved[s] = true
 	limit := min(c.credit, roundRecords)
 	if s.counts[released] > 0 {
-		for i := 0; i < len(s.pending) && len(r.picked) < limit; i++ {
-			if d := &s.pending[i]; d.state == released {
-				s.set(d, held)
-				r.add(s, *d)
-			}
-		}
+		r.pickReleased(s, limit)
 		return nil
 	}
-	for steps, size := 0, 0; len(s.ready) > 0 && len(r.picked) < limit && size < roundBytes && steps < pickSteps; steps++ {
-		sub := s.ready[0]
-		if len(sub.buffer) == 0 {
+	for steps, size := 0, 0; len(s.ready) > 0 && len(r.picked) < limit && size < roundBytes && steps < pickSteps; steps += len(r.due) {
+		r.due = append(r.due[:0], s.ready[0])
+		if s.oneCopy {
+			r.due = s.ready.appendTies(r.due, 0)
+		}
+		i := slices.IndexFunc(r.due, func(sub *subscription) bool { return len(sub.buffer) == 0 })
+		if i < 0 {
+			size += r.pickDue(b.lists, s)
+			continue
+		}
+		for _, sub := range r.due[i:] {
+			if len(sub.buffer) > 0 || sub.heapIndex == 0 {
+				continue
+			}
 			if len(r.picked) > 0 && sub.filter.bytes > 0 && sub.from < sub.filter.storedEnd {
-				break // do not hold deliveries while mu is released
+				s.tidy()
+				return nil // do not hold deliveries while mu is released
 			}
 			entries, err := b.readList(sub.filter, sub.from)
 			if err != nil || !c.runnable() || s.counts[released] > 0 {
 				return err
 			}
 			b.moved[s] = true
-			sub.buffer = from(entries, s.unread(sub))
-			if len(entries) == 0 || sub.heapIndex == 0 {
-				s.unmarkReady(sub)
-			} else if len(sub.buffer) == 0 {
-				sub.from = s.unread(sub)
-				heap.Fix(&s.ready, sub.heapIndex-1)
-			}
-			continue
+			s.refill(sub, entries)
 		}
-		if e := &sub.buffer[0]; e.offset == sub.from {
-			d := delivery{position: position{e.offset, sub.Number}, qos0: e.qos0 || sub.QoS == 0 && e.offset >= sub.queuedEnd, plain: e.plain}
-			if s.receives(b.lists, sub, e) && s.hold(d) {
-				r.add(s, d)
-				size += int(e.size)
-			}
-			s.pass(d.position)
-			sub.buffer = sub.buffer[1:]
-			sub.from++
-		}
-		if len(sub.buffer) > 0 {
-			sub.from = sub.buffer[0].offset
-		}
-		heap.Fix(&s.ready, 0)
 	}
 	if len(s.ready) == 0 {
 		s.skipTo(position{offset: b.indexed})
 	}
 	s.tidy()
 	return nil
+}
+
+// pickReleased holds the deliveries that are to be made again.
+func (r *courier) pickReleased(s *session, limit int) {
+	for i := 0; i < len(s.pending) && len(r.picked) < limit; i++ {
+		d := &s.pending[i]
+		switch {
+		case d.state != released:
+		case s.oneCopy:
+			r.pickCopy(s, s.copies(d.offset))
+		default:
+			s.set(d, held)
+			r.add(s, *d)
+		}
+	}
+}
+
+// pickDue holds the next entry of the subscriptions in due, which is the same record for all, and
+// passes it. It returns the size of what it has picked.
+func (r *courier) pickDue(l *lists, s *session) (size int) {
+	if len(r.due) > 1 {
+		slices.SortFunc(r.due, func(a, b *subscription) int { return cmp.Compare(a.Number, b.Number) })
+	}
+	offset := r.due[0].from
+	claimed := s.oneCopy && len(s.copies(offset)) > 0 // after a leader change
+	for _, sub := range r.due {
+		e := &sub.buffer[0]
+		d := delivery{position: position{offset, sub.Number}, qos0: e.qos0 || sub.QoS == 0 && offset >= sub.queuedEnd, plain: e.plain}
+		if !claimed && s.receives(l, sub, e) && s.hold(d) {
+			size = int(e.size)
+			if len(r.due) == 1 {
+				r.add(s, d)
+			}
+		}
+		s.pass(d.position)
+		sub.buffer = sub.buffer[1:]
+		sub.from++
+		if len(sub.buffer) > 0 {
+			sub.from = sub.buffer[0].offset
+		}
+		heap.Fix(&s.ready, sub.heapIndex-1)
+	}
+	if size > 0 && len(r.due) > 1 {
+		copies := s.copies(offset)
+		for i := range copies {
+			s.set(&copies[i], released)
+		}
+		r.pickCopy(s, copies)
+	}
+	return size
+}
+
+// pickCopy holds the released deliveries of one offset. Unless the consumer has another, it picks the
+// one with the highest QoS. The rest are spare.
+func (r *courier) pickCopy(s *session, copies []delivery) {
+	out := slices.ContainsFunc(copies, delivery.isOut)
+	var best *delivery
+	bestQoS := -1
+	for i := range copies {
+		d := &copies[i]
+		if d.state != released {
+			continue
+		}
+		s.set(d, held)
+		d.spare = true
+		qos := 0
+		if sub := s.subscription(d.number); sub != nil {
+			qos = int(sub.QoS)
+		}
+		if qos > bestQoS {
+			best, bestQoS = d, qos
+		}
+	}
+	if !out {
+		best.spare = false
+		r.add(s, *best)
+	}
 }
 
 func (r *courier) add(s *session, d delivery) {

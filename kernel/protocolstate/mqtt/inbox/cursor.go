@@ -35,6 +35,7 @@ type delivery struct {
 	sent  bool // it may have reached the client before
 	qos0  bool
 	plain bool // see entry
+	spare bool // held, but not delivered, because the consumer has another copy; not stored
 }
 
 // cursor is a session's progress through its messages.
@@ -52,6 +53,10 @@ type cursor struct {
 	counts  [settled + 1]int32 // of pending, by state
 
 	flows map[uint16]kernel.QoS2Delivery // by packet ID
+
+	// oneCopy says that the last consumer gets one of the deliveries of an offset. The others are
+	// settled with it, and take its place if its subscription is removed. It is not stored.
+	oneCopy bool
 }
 
 // search returns the index of the first pending delivery that is not before p.
@@ -74,7 +79,45 @@ func (c *cursor) find(p position) *delivery {
 	return nil
 }
 
+// copies returns the pending deliveries of an offset.
+func (c *cursor) copies(offset int64) []delivery {
+	first, _ := c.search(position{offset: offset})
+	end := first
+	for end < len(c.pending) && c.pending[end].offset == offset {
+		end++
+	}
+	return c.pending[first:end]
+}
+
+// setSpares gives the deliveries of an offset that the consumer does not have the state of the one
+// that it had.
+func (c *cursor) setSpares(d *delivery) {
+	if !c.oneCopy {
+		return
+	}
+	copies := c.copies(d.offset)
+	for i := range copies {
+		if other := &copies[i]; other.spare || other.state == released {
+			other.sent = other.sent || d.sent
+			c.set(other, d.state)
+		}
+	}
+}
+
+// releaseSpares releases the spare deliveries whose delivered copy was discarded.
+func (c *cursor) releaseSpares() {
+	for i := range c.pending {
+		if d := &c.pending[i]; d.spare && !slices.ContainsFunc(c.copies(d.offset), delivery.isOut) {
+			c.set(d, released)
+		}
+	}
+}
+
+// isOut reports whether the consumer has the delivery.
+func (d delivery) isOut() bool { return d.state == bound || d.state == held && !d.spare }
+
 func (c *cursor) set(d *delivery, state deliveryState) {
+	d.spare = false
 	c.counts[d.state]--
 	c.counts[state]++
 	d.state = state
@@ -105,7 +148,7 @@ func (c *cursor) claim(p position) bool {
 	switch {
 	case d == nil:
 		return !p.before(c.next) && c.hold(delivery{position: p, sent: true})
-	case d.state == released:
+	case d.state == released, d.spare:
 		c.set(d, held)
 	}
 	return d.state == held
@@ -120,7 +163,7 @@ func (c *cursor) settle(a kernel.Ack) (n int64) {
 	i, _ := c.search(position{a.First, a.Partition})
 	for ; i < len(c.pending) && c.pending[i].offset <= a.Last; i++ {
 		d := &c.pending[i]
-		if d.number != a.Partition || d.state != held {
+		if d.number != a.Partition || d.state != held || d.spare {
 			continue
 		}
 		n++
@@ -130,6 +173,7 @@ func (c *cursor) settle(a kernel.Ack) (n int64) {
 		} else {
 			c.set(d, settled)
 		}
+		c.setSpares(d)
 	}
 	if again && n > 0 && !c.pending[len(c.pending)-1].before(c.next) {
 		c.compact()
@@ -157,6 +201,7 @@ func (c *cursor) discard(drop func(*delivery) bool) (n int64) {
 			n++
 		}
 	}
+	c.releaseSpares()
 	c.compact()
 	return n
 }
@@ -235,6 +280,7 @@ func (c *cursor) receive(id kernel.QoS2ID) bool {
 	c.putFlow(f)
 	if d := c.find(position{f.Offset, f.Partition}); d != nil {
 		c.set(d, settled)
+		c.setSpares(d)
 		c.tidy()
 	}
 	return true

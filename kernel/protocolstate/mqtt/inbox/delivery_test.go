@@ -220,3 +220,56 @@ func TestStalledConsumerDoesNotDelayOthers(t *testing.T) {
 	f.publish("a", "last")
 	stalled.want("last")
 }
+
+func TestOneCopyIsForTheHighestQoS(t *testing.T) {
+	f := newFixture(t)
+	f.attach("c").subscribe(subscription("a/0", 1), subscription("a/#", 1), subscription("a/1", 2)).detach()
+	values := numbers(0, 1500)
+	for i, value := range values {
+		f.send(message(fmt.Sprint("a/", i%3), value))
+		if i == 1000 {
+			f.until("blocks are stored", func() bool { return f.blocks() > 0 })
+		}
+	}
+	c := f.attach("c").joinForOneCopy(10_000)
+	c.want(values...)
+	for i, value := range values {
+		if got, want := c.recordsOf(value)[0].Partition, []int32{1, 3, 2}[i%3]; got != want {
+			t.Fatalf("subscription of message %d: got %d, want %d", i, got, want)
+		}
+	}
+	c.settle(kernel.Accept, values...)
+	f.wantEmptyLog()
+}
+
+func TestOneCopyIsRedeliveredOnce(t *testing.T) {
+	f := newFixture(t)
+	old := f.attach("c").subscribe(subscription("a", 2), subscription("#", 1)).joinForOneCopy(10)
+	f.publish("a", numbers(0, 4)...)
+	old.want(numbers(0, 4)...)
+	old.settle(kernel.Accept, "0")
+	id := kernel.QoS2ID{PacketID: 7, Count: 1}
+	old.BindQoS2(id, 1, 1)
+	old.until("the packet ID is committed", func() bool { return old.events == 1 })
+	old.detach()
+	f.until("the session leaves memory", func() bool { return f.x.SessionsInMemory(f.topic) == 0 })
+
+	c := f.attach("c").joinForOneCopy(0)
+	c.Reacquire(old.recordsOf("2"))
+	c.Credit(10)
+	c.want("3*")
+	c.AcceptQoS2(id, 1, 1)
+	c.Settle(kernel.Accept, 1, 2, 3)
+	f.wantEmptyLog()
+}
+
+func TestOneCopySurvivesTheRemovalOfItsSubscription(t *testing.T) {
+	f := newFixture(t)
+	c := f.attach("c").subscribe(subscription("a", 1), subscription("#", 1)).joinForOneCopy(10)
+	f.publish("a", "m")
+	c.want("m")
+	brokertest.Must(t, f.x.Unsubscribe(brokertest.Soon(t), f.name("c"), []string{"a"}, nil))
+	c.want("m")
+	c.settle(kernel.Accept, "m")
+	f.wantEmptyLog()
+}

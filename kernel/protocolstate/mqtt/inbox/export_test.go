@@ -1,6 +1,10 @@
 package inbox
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"bytes"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
 
 // Reload discards the memory of a topic's box without storing it, as a crash of the leader does.
 func (x *Inboxes) Reload(topic kernel.TopicID) { x.box(topic).fail(errTimedOut) }
@@ -18,4 +22,17 @@ func (x *Inboxes) SessionsInMemory(topic kernel.TopicID) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.sessions)
+}
+
+// SpoilLastBlock makes the last block of a topic unreadable.
+func (x *Inboxes) SpoilLastBlock(topic kernel.TopicID) error {
+	var last []byte
+	err := x.leader.Store().Iterate(keysOf(topic).blocks(), func(key, _ []byte) error {
+		last = bytes.Clone(key)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return x.leader.Put(x.leader.Context(), []kernel.KV{{Key: last, Value: []byte{0xff}}})
 }

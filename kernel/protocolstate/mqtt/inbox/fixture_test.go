@@ -118,6 +118,8 @@ type client struct {
 	epoch uint64
 	state inbox.State
 
+	oneCopy bool
+
 	mu      sync.Mutex
 	values  []string
 	records map[string][]kernel.RecordID
@@ -150,13 +152,19 @@ func (c *client) subscribe(subs ...inbox.Subscription) *client {
 
 func (c *client) join(credit int) *client {
 	c.f.t.Helper()
-	req := &datagroup.JoinRequest{Topic: c.f.topic, Epoch: c.epoch, Options: kernel.ConsumerOptions{Session: c.id}}
+	req := &datagroup.JoinRequest{Topic: c.f.topic, Epoch: c.epoch, Options: kernel.ConsumerOptions{Session: c.id, OneCopy: c.oneCopy}}
 	var err error
 	c.Consumer, err = c.f.broker.Groups.Group(c.f.location).Join(brokertest.Soon(c.f.t), req, c)
 	brokertest.Must(c.f.t, err)
 	c.f.t.Cleanup(c.Leave)
 	c.Credit(credit)
 	return c
+}
+
+func (c *client) joinForOneCopy(credit int) *client {
+	c.f.t.Helper()
+	c.oneCopy = true
+	return c.join(credit)
 }
 
 func (c *client) detach() {

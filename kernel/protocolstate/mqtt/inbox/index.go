@@ -34,6 +34,7 @@ type filter struct {
 	entries   int64 // in the blocks
 	bytes     int64 // of the records in the blocks; 0 if there is no block
 	due       int64 // when the first stored entry expires or is too old, in ms
+	expires   int64 // no stored entry expires earlier, in ms
 }
 
 // audience counts the subscriptions to a filter.
@@ -152,6 +153,7 @@ type matcher struct {
 	index   *index
 	text    []byte
 	plain   bool
+	literal bool // the name has no wildcard
 	matches []match
 	seen    map[*filter]struct{} // used only for several names
 }
@@ -175,7 +177,8 @@ func (m *matcher) match(x *index, names []kernel.InboxName) []match {
 }
 
 func (m *matcher) matchName(name string) {
-	if !kernel.HasWildcard(name) {
+	m.literal = strings.IndexByte(name, '+') < 0 && strings.IndexByte(name, '#') < 0
+	if m.literal {
 		m.text = append(m.text[:0], name...)
 		m.confirm()
 	}
@@ -202,7 +205,7 @@ func (m *matcher) walk(node uint64, rest string, more, wild bool) {
 		return
 	}
 	level, rest, more := strings.Cut(rest, "/")
-	if child, ok := m.enter(node, length, level); ok && !kernel.HasWildcard(level) {
+	if child, ok := m.enter(node, length, level); ok && (m.literal || !kernel.HasWildcard(level)) {
 		m.text = append(m.text, '/')
 		m.walk(child, rest, more, wild)
 	}

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 )
@@ -145,18 +146,34 @@ func (l *lists) floorCounts(f *filter) map[int64]int32 {
 	return map[int64]int32{f.floor: f.all}
 }
 
-// estimateBacklog returns the number of stored entries that the subscriptions to a filter need. It
-// assumes that the entries are spread evenly over their offsets.
-func (l *lists) estimateBacklog(f *filter) (n int64) {
-	share := func(floor int64) int64 {
-		part := float64(max(f.storedEnd-max(floor, f.first), 0)) / float64(f.storedEnd-f.first)
-		return int64(part * float64(f.entries))
+// estimateStored returns the number of stored entries from an offset on. It assumes that the entries
+// are spread evenly over their offsets.
+func (f *filter) estimateStored(offset int64) int64 {
+	if f.bytes == 0 || offset >= f.storedEnd {
+		return 0
 	}
+	part := float64(f.storedEnd-max(offset, f.first)) / float64(f.storedEnd-f.first)
+	return int64(math.Round(part * float64(f.entries)))
+}
+
+// estimateEntries is estimateStored with the entries of the tail.
+func (l *lists) estimateEntries(f *filter, offset int64) int64 {
+	n := f.estimateStored(offset)
+	if t := l.tails[f]; t != nil {
+		for _, chunk := range t.chunks {
+			n += int64(len(from(chunk, offset)))
+		}
+	}
+	return n
+}
+
+// estimateBacklog returns the number of stored entries that the subscriptions to a filter need.
+func (l *lists) estimateBacklog(f *filter) (n int64) {
 	if f.all <= 1 {
-		return share(f.floor)
+		return f.estimateStored(f.floor)
 	}
 	for floor, subscriptions := range l.floors[f] {
-		n += share(floor) * int64(subscriptions)
+		n += f.estimateStored(floor) * int64(subscriptions)
 	}
 	return n
 }

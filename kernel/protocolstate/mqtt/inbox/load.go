@@ -58,37 +58,46 @@ func (b *box) load() (watermark int64, err error) {
 	return watermark, d.err
 }
 
-func (b *box) loadSessions() error {
+// eachSession calls fn with the stored state of every session, in the order of the keys.
+func (b *box) eachSession(fn func(*session)) error {
 	var s *session
-	set := new(superset.Set)
-	if topic, ok := b.cfg.View.State().TopicByID(b.topic); ok {
-		set = superset.New(topic.Filters)
-	}
-	finish := func() {
-		if s != nil && slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !set.Covers(sub.Filter) }) {
-			b.uncovered.Store(true)
-		}
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if s != nil && b.loading.pass(s.clientID) {
-			b.register(s)
-		}
-	}
 	err := b.store.Iterate(b.keys.sessions(), func(key, value []byte) error {
 		clientID, suffix := b.keys.splitSessionKey(key)
 		if s == nil || s.clientID != string(clientID) {
 			if err := b.err(); err != nil {
 				return err
 			}
-			finish()
+			if s != nil {
+				fn(s)
+			}
 			s = &session{clientID: string(clientID)}
 		}
 		return s.decode(suffix, value)
 	})
+	if s != nil && err == nil {
+		fn(s)
+	}
+	return err
+}
+
+func (b *box) loadSessions() error {
+	set := new(superset.Set)
+	if topic, ok := b.cfg.View.State().TopicByID(b.topic); ok {
+		set = superset.New(topic.Filters)
+	}
+	err := b.eachSession(func(s *session) {
+		if slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !set.Covers(sub.Filter) }) {
+			b.uncovered.Store(true)
+		}
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.loading.pass(s.clientID) {
+			b.register(s)
+		}
+	})
 	if err != nil {
 		return err
 	}
-	finish()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.loading = nil
@@ -140,11 +149,14 @@ func (b *box) eachBlock(fn func(key []byte, f *filter, entries []entry)) error {
 func (b *box) addBlock(f *filter, entries []entry) {
 	if f.bytes == 0 {
 		b.setHead(f, &entries[0])
+		f.expires = never
 	}
+	f.expires = min(f.expires, firstExpiry(entries))
+	b.added = true
 	b.account(f, len(entries), sizeOf(entries))
 	f.storedEnd = entries[len(entries)-1].offset + 1
 	f.end = max(f.end, f.storedEnd)
-	if limit := b.cfg.BacklogBytes; limit > 0 && f.bytes > limit {
+	if b.cfg.exceeds(f.usage()) {
 		b.lists.raised[f] = struct{}{}
 	}
 }
@@ -169,6 +181,17 @@ func (b *box) tooOldAt(e *entry) int64 {
 		return never
 	}
 	return b.restores.Since(e.time) + b.cfg.BacklogAge.Milliseconds()
+}
+
+// firstExpiry returns when the first of the entries expires, or never.
+func firstExpiry(entries []entry) int64 {
+	first := int64(never)
+	for i := range entries {
+		if at := entries[i].expires; at != 0 {
+			first = min(first, at)
+		}
+	}
+	return first
 }
 
 func sizeOf(entries []entry) (size int64) {

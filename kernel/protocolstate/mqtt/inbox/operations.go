@@ -166,7 +166,7 @@ func (x *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Su
 				unlinked = append(unlinked, sub)
 			}
 		}
-		backlogs, err := b.backlogs(ctx, s, unlinked)
+		backlogs, err := b.backlogs(ctx, s, unlinked, estimated)
 		if err == nil {
 			err = b.writable()
 		}
@@ -181,6 +181,7 @@ func (x *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Su
 		}
 		s.exists = true
 		writes := make([]kernel.KV, 1, 1+len(subs))
+		state.Subscriptions = make([]Subscription, 0, len(subs))
 		for _, spec := range subs {
 			sub := find(spec.Filter)
 			if sub == nil {
@@ -207,6 +208,7 @@ func (b *box) addSubscription(s *session, spec Subscription) *subscription {
 	end := b.end()
 	sub := &subscription{Subscription: spec, start: end, floor: end, session: s}
 	s.subs = append(s.subs, sub)
+	b.widest = max(b.widest, len(s.subs))
 	b.lists.add(sub)
 	b.lists.setOnline(sub)
 	return sub
@@ -217,6 +219,7 @@ func (b *box) replaceSubscription(s *session, sub *subscription, spec Subscripti
 	if sub.Linked && !spec.Linked {
 		n := s.discard(func(d *delivery) bool { return d.number == sub.Number && d.plain && d.state != bound })
 		b.discard(kernel.DiscardDeleted, n, s.clientID)
+		s.consumer.wake()
 	}
 	queued := b.lists.queues(sub)
 	if !b.lists.queuesAt(sub, sub.floor) { // it had no claim to earlier messages
@@ -242,7 +245,7 @@ func (x *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mor
 			}
 		}
 		subs := slices.Collect(maps.Values(removed))
-		backlogs, err := b.backlogs(ctx, s, subs)
+		backlogs, err := b.backlogs(ctx, s, subs, estimated)
 		if err == nil {
 			err = b.writable()
 		}
@@ -264,6 +267,7 @@ func (x *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mor
 			}
 		}
 		s.discard(func(d *delivery) bool { return removed[d.number] != nil })
+		s.consumer.wake() // another subscription may take over a message
 		b.moved[s] = false
 		if err := b.commit(append(writes, b.cursorWrite(s)), more); err != nil {
 			return err
@@ -288,7 +292,8 @@ func (b *box) unregister(subs []*subscription) {
 }
 
 // Delete removes the inboxes of sessions, with one commit for each tenant unless they are large, and
-// more is in the last. It counts their messages as discarded, and returns their number.
+// more is in the last. It counts their messages as discarded, and returns their number, which is
+// an estimate for a long backlog.
 func (x *Inboxes) Delete(ctx context.Context, names []Name, more []kernel.KV) (discarded int64, err error) {
 	byBox := make(map[*box][]string)
 	for _, n := range names {
@@ -337,7 +342,7 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 			return 0, err
 		}
 		sessions = append(sessions, s)
-		backlogs, err := b.backlogs(ctx, s, s.subs)
+		backlogs, err := b.backlogs(ctx, s, s.subs, estimated)
 		if err != nil {
 			return 0, err
 		}
@@ -399,89 +404,4 @@ func (b *box) cachedSubscriptions(clientID string) ([]Subscription, bool) {
 		return s.subscriptions(), true
 	}
 	return nil, false
-}
-
-// Backlogs returns the subscriptions of a session with their message counts.
-func (x *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, err error) {
-	err = x.change(ctx, n, nil, func(b *box, s *session) error {
-		backlogs, err = b.backlogs(ctx, s, s.subs)
-		return err
-	})
-	return backlogs, err
-}
-
-// backlogs counts the messages of subscriptions. The caller holds mu, which is released meanwhile.
-func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription) ([]Backlog, error) {
-	if len(subs) == 0 {
-		return nil, nil
-	}
-	subs = slices.Clone(subs)
-	b.mu.Unlock()
-	err := b.awaitIndex(ctx)
-	b.mu.Lock()
-	if err != nil {
-		return nil, err
-	}
-	backlogs := make([]Backlog, len(subs))
-	byNumber := make(map[int32]int, len(subs))
-	for i, sub := range subs {
-		backlogs[i].Subscription = sub.Subscription
-		byNumber[sub.Number] = i
-	}
-	for _, d := range s.pending {
-		switch i, ok := byNumber[d.number]; {
-		case !ok || d.state == settled:
-		case d.state != released:
-			backlogs[i].Unacked++
-		case d.offset >= subs[i].filter.first:
-			backlogs[i].Ready++
-		}
-	}
-	for i, sub := range subs {
-		for offset, end := s.unread(sub), sub.filter.end; offset < end; {
-			entries, err := b.readList(sub.filter, offset)
-			if err != nil {
-				return nil, err
-			}
-			if len(entries) == 0 {
-				break
-			}
-			for j := range entries {
-				if e := &entries[j]; s.receives(b.lists, sub, e) && s.find(position{e.offset, sub.Number}) == nil {
-					backlogs[i].Ready++
-					backlogs[i].unreadPlain += bit(e.plain)
-				}
-			}
-			offset = entries[len(entries)-1].offset + 1
-		}
-	}
-	return backlogs, nil
-}
-
-// Purge discards the messages of a session that were not delivered, and returns their number.
-func (x *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
-	err = x.change(ctx, n, nil, func(b *box, s *session) error {
-		end := b.end()
-		backlogs, err := b.backlogs(ctx, s, s.subs)
-		if err == nil {
-			err = b.writable()
-		}
-		if err != nil {
-			return err
-		}
-		for _, backlog := range backlogs {
-			purged += backlog.Ready
-		}
-		s.skipTo(position{offset: end})
-		s.discard(func(d *delivery) bool { return d.state == released })
-		for _, sub := range s.subs {
-			if sub.heapIndex > 0 {
-				s.unmarkReady(sub)
-				s.markReady(sub, 0)
-			}
-		}
-		b.discard(kernel.DiscardPurged, purged, s.clientID)
-		return b.commit([]kernel.KV{b.checkpoint(s)}, nil)
-	})
-	return purged, err
 }

@@ -20,7 +20,7 @@ type subscription struct {
 	// These are used while the session is online.
 	previousOnline, nextOnline *subscription // of the same filter
 	from                       int64         // no entry before it remains to be delivered
-	buffer                     []entry       // the entries that follow
+	buffer                     []entry       // the entries that follow; the first has the offset from
 	heapIndex                  int           // in session.ready, from 1; 0 if absent
 }
 
@@ -66,7 +66,7 @@ func (s *session) finder(n int) func(filter string) *subscription {
 }
 
 func (s *session) subscriptions() []Subscription {
-	var subs []Subscription
+	subs := slices.Grow([]Subscription(nil), len(s.subs))
 	for _, sub := range s.subs {
 		subs = append(subs, sub.Subscription)
 	}
@@ -137,6 +137,32 @@ func (s *session) markReady(sub *subscription, offset int64) {
 	}
 }
 
+// refill sets the buffer of a ready subscription to the next entries of its list.
+func (s *session) refill(sub *subscription, entries []entry) {
+	if len(entries) == 0 || sub.heapIndex == 0 {
+		s.unmarkReady(sub)
+		return
+	}
+	sub.buffer = from(entries, s.unread(sub))
+	sub.from = s.unread(sub)
+	if len(sub.buffer) > 0 {
+		sub.from = sub.buffer[0].offset
+	}
+	heap.Fix(&s.ready, sub.heapIndex-1)
+}
+
+// skip passes the messages before an offset, and settles those of them that wait to be delivered again.
+func (s *session) skip(end int64) {
+	s.skipTo(position{offset: end})
+	s.discard(func(d *delivery) bool { return d.state == released && d.offset < end })
+	for _, sub := range s.subs {
+		if sub.heapIndex > 0 {
+			s.unmarkReady(sub)
+			s.markReady(sub, 0)
+		}
+	}
+}
+
 func (s *session) unmarkReady(sub *subscription) {
 	if sub.heapIndex > 0 {
 		heap.Remove(&s.ready, sub.heapIndex-1)
@@ -146,6 +172,16 @@ func (s *session) unmarkReady(sub *subscription) {
 
 // readyHeap is a min-heap of the subscriptions that may have entries to deliver.
 type readyHeap []*subscription
+
+// appendTies appends the descendants of element i that have the same from.
+func (h readyHeap) appendTies(dst []*subscription, i int) []*subscription {
+	for child := 2*i + 1; child <= 2*i+2 && child < len(h); child++ {
+		if h[child].from == h[i].from {
+			dst = h.appendTies(append(dst, h[child]), child)
+		}
+	}
+	return dst
+}
 
 func (h readyHeap) Len() int { return len(h) }
 

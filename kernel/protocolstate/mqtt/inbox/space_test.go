@@ -126,3 +126,70 @@ func TestDeletedTenantLeavesNothing(t *testing.T) {
 	}
 	f.until("the keys are deleted", func() bool { return f.keys("i/") == 0 })
 }
+
+func padded(from, to int) []string {
+	values := numbers(from, to)
+	for i := range values {
+		values[i] += strings.Repeat(" ", 1000)
+	}
+	return values
+}
+
+func TestBacklogLimitsApplyToAllFiltersOfASession(t *testing.T) {
+	slow.Skip(t)
+	for name, limit := range map[string]func(*broker.Config){
+		"bytes":    func(cfg *broker.Config) { cfg.Limits.Sessions.BacklogBytes = 4500 },
+		"messages": func(cfg *broker.Config) { cfg.Limits.Sessions.BacklogMessages = 4 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, limit)
+			f.attach("wide").subscribe(subscription("0", 1), subscription("1", 1), subscription("2", 1)).detach()
+			f.attach("narrow").subscribe(subscription("0", 1)).detach()
+			f.attach("overlapping").subscribe(subscription("1", 1), subscription("1/#", 1)).detach()
+			values := padded(0, 9)
+			for i, value := range values {
+				f.publish(fmt.Sprint(i%3), value)
+			}
+			f.wantDiscards(kernel.DiscardSessionBacklog, 5)
+			f.attach("wide").join(10).want(values[5:]...)
+			f.attach("narrow").join(10).want(values[0], values[3], values[6])
+			f.attach("overlapping").joinForOneCopy(10).want(values[1], values[4], values[7])
+		})
+	}
+}
+
+func TestExpiredMessagesDoNotCountAgainstTheLimits(t *testing.T) {
+	var clock brokertest.Clock
+	f := newFixture(t, func(cfg *broker.Config) {
+		cfg.Now = clock.Now
+		cfg.Limits.Sessions.BacklogMessages = 5
+	})
+	f.attach("c").subscribe(subscription("a", 1)).detach()
+	expires := kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, clock.Now().Add(time.Minute).UnixMilli())}
+	f.publish("a", "command")
+	for range 4 {
+		f.append(message("a", "tick", expires))
+	}
+	f.until("the backlog is stored", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
+	clock.Add(2 * time.Minute)
+	f.publish("a", numbers(0, 4)...)
+	f.wantDiscards(kernel.DiscardExpired, 4)
+	f.until("the rewritten blocks are counted", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
+	c := f.attach("c").join(10)
+	want := append([]string{"command"}, numbers(0, 4)...)
+	c.want(want...)
+	c.settle(kernel.Accept, want...)
+	f.wantEmptyLog()
+}
+
+func TestBacklogOfAnEndedSessionIsEstimated(t *testing.T) {
+	f := newFixture(t)
+	f.attach("c").subscribe(subscription("a", 1)).detach()
+	f.publish("a", numbers(0, 2000)...)
+	f.until("the backlog is stored", func() bool { return f.x.Totals()[f.tenant].Ready == 2000 })
+	brokertest.Must(t, f.x.SpoilLastBlock(f.topic))
+	if n, err := f.x.Delete(brokertest.Soon(t), []inbox.Name{f.name("c")}, nil); n != 2000 || err != nil {
+		t.Errorf("messages of a session whose last block cannot be read: got %d, %v, want 2000", n, err)
+	}
+}

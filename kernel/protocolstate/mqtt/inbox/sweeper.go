@@ -73,7 +73,14 @@ func (w *sweeper) sweep() error {
 	if err := w.trimLists(now); err != nil || time.Now().Before(w.nextScan) {
 		return err
 	}
-	first := w.scan(now)
+	began := time.Now()
+	first, expiring := w.scan(now)
+	for _, f := range expiring {
+		if err := w.dropExpired(f, now); err != nil {
+			return err
+		}
+	}
+	w.nextScan = time.Now().Add(min(scanRatio*time.Since(began), maxScanPause))
 	if err := w.trimLists(now); err != nil {
 		return err
 	}
@@ -178,8 +185,63 @@ func (w *sweeper) trimLists(now int64) error {
 	return w.flush()
 }
 
-func (w *sweeper) oversized(f *filter) bool {
-	return w.cfg.BacklogBytes > 0 && f.bytes > w.cfg.BacklogBytes
+// oversized reports whether a list alone exceeds the limits of a session. While it may have expired
+// entries that is not known, and the next scan removes them.
+func (w *sweeper) oversized(f *filter, now int64) bool {
+	return f.expires > now && w.cfg.exceeds(f.usage())
+}
+
+// dropExpired removes the expired entries from all blocks of a list.
+func (w *sweeper) dropExpired(f *filter, now int64) error {
+	var writes []kernel.KV
+	expires := int64(never)
+	size := 0
+	for offset := f.first; offset < f.storedEnd; {
+		w.mu.Unlock()
+		entries, err := w.readBlock(f.key, offset)
+		w.mu.Lock()
+		if err != nil {
+			return err
+		}
+		if len(entries) == 0 {
+			break
+		}
+		last := entries[len(entries)-1].offset
+		offset = last + 1
+		var expired []int64
+		entries = slices.DeleteFunc(entries, func(e entry) bool {
+			if e.expired(now) {
+				expired = append(expired, e.offset)
+				w.account(f, -1, -int64(e.size))
+			}
+			return e.expired(now)
+		})
+		expires = min(expires, firstExpiry(entries))
+		if len(expired) == 0 {
+			continue
+		}
+		w.countDiscards(f, expired, nil)
+		w.trims.Add(1)
+		if expired[len(expired)-1] == last { // the key of a block has its last offset
+			writes = append(writes, kernel.KV{Key: w.keys.block(f.key, last)})
+		}
+		if len(entries) > 0 {
+			value := encodeBlock(entries)
+			writes = append(writes, kernel.KV{Key: w.keys.block(f.key, entries[len(entries)-1].offset), Value: value})
+			size += len(value)
+		}
+		if len(writes) >= commitKeys || size >= commitBytes {
+			if err := w.commit(nil, writes); err != nil { // undivided, so that a block is replaced at once
+				return err
+			}
+			writes = nil
+			size = 0
+		}
+	}
+	f.expires = expires
+	f.due = 0 // the head may have changed
+	w.lists.raised[f] = struct{}{}
+	return w.commit(nil, writes)
 }
 
 // trimList removes entries from the head of a list's blocks.
@@ -187,7 +249,7 @@ func (w *sweeper) trimList(f *filter, now int64) error {
 	if f.bytes > 0 {
 		w.lists.refreshFloor(f)
 	}
-	for f.bytes > 0 && (f.first < f.floor || f.due <= now || w.oversized(f)) {
+	for f.bytes > 0 && (f.first < f.floor || f.due <= now || w.oversized(f, now)) {
 		w.mu.Unlock()
 		entries, err := w.readBlock(f.key, f.first)
 		w.mu.Lock()
@@ -231,9 +293,9 @@ func (w *sweeper) dropHead(f *filter, entries []entry, now int64) []entry {
 		switch e := &entries[0]; {
 		case e.offset < f.floor:
 		case e.qos0 && !w.lists.wants(f, true, w.anyOnline()):
-		case e.expires != 0 && e.expires <= now:
+		case e.expired(now):
 			expired = append(expired, e.offset)
-		case w.oversized(f) || w.tooOldAt(e) <= now:
+		case w.oversized(f, now) || w.tooOldAt(e) <= now:
 			excess = append(excess, e.offset)
 		default:
 			w.countDiscards(f, expired, excess)
@@ -261,9 +323,9 @@ func (w *sweeper) countDiscards(f *filter, expired, excess []int64) {
 }
 
 // scan visits all filters. It marks those that are due, updates the totals, and returns the first
-// offset of the log that is needed.
-func (w *sweeper) scan(now int64) (first int64) {
-	began := time.Now()
+// offset of the log that is needed, and the lists that exceed a limit and may have expired entries.
+func (w *sweeper) scan(now int64) (first int64, expiring []*filter) {
+	var total, longest usage
 	w.changed = false
 	w.nextDue = never
 	first = w.watermark.Load()
@@ -279,6 +341,11 @@ func (w *sweeper) scan(now int64) (first int64) {
 		if f.due <= now {
 			w.lists.raised[f] = struct{}{}
 		}
+		if f.expires <= now && w.cfg.exceeds(f.usage()) {
+			expiring = append(expiring, f)
+		}
+		total = total.plus(f.usage())
+		longest = longest.atLeast(f.usage())
 		pending += w.lists.estimateBacklog(f)
 	}
 	i := 0
@@ -288,6 +355,9 @@ func (w *sweeper) scan(now int64) (first int64) {
 		w.yield(i)
 	}
 	w.totals.Store(&Totals{Ready: max(pending-unacked, 0), Unacked: unacked})
-	w.nextScan = time.Now().Add(min(scanRatio*time.Since(began), maxScanPause))
-	return first
+	w.grown = w.grown || w.added
+	w.added = false
+	widest := int64(w.widest)
+	w.largest = usage{min(total.entries, widest*longest.entries), min(total.bytes, widest*longest.bytes)}
+	return first, expiring
 }

@@ -18,6 +18,8 @@ type entry struct {
 	qos0    bool // it was published with QoS 0
 }
 
+func (e *entry) expired(now int64) bool { return e.expires != 0 && e.expires <= now }
+
 // from returns the entries at or after an offset.
 func from(entries []entry, offset int64) []entry {
 	if len(entries) == 0 || entries[0].offset >= offset {

@@ -48,7 +48,13 @@ func (h *Session) JoinInbox(ctx context.Context, to kernel.Receiver) (Consumer, 
 		return m, nil
 	}
 	target := topology.JoinTarget{Topic: in.topic, Location: h.location, Revision: in.revision}
-	m, err := h.consumers.JoinInbox(ctx, target, h.clientID, h.epoch, to)
+	opt := kernel.ConsumerOptions{Session: h.clientID, OneCopy: h.oneCopy != nil}
+	for sub := range h.subs.all {
+		if sub.inbox && sub.to == nil { // it is not permitted, and would withhold the only copy
+			opt.OneCopy = false
+		}
+	}
+	m, err := h.consumers.JoinInbox(ctx, target, opt, h.epoch, to)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -24,6 +25,28 @@ func (h *Session) Retained(filter string) *Cursor {
 		c.load = func() ([]kernel.Retained, error) { return h.s.figures(t, retained.NewFilter(filter).Matches) }
 	}
 	return c
+}
+
+// probeRetained sets NoRetained in the results of several subscriptions, with one request.
+func (h *Session) probeRetained(ctx context.Context, specs []Spec, out []Subscribed) {
+	if len(specs) < 2 {
+		return
+	}
+	filters := make([][]byte, 0, len(specs))
+	indexes := make([]int, 0, len(specs))
+	for i := range specs {
+		filter := specs[i].Subscription.Filter
+		if out[i].Err == nil && out[i].Consumer == nil && !specs[i].SkipsRetained && !strings.HasPrefix(filter, "$SYS/") {
+			filters = append(filters, []byte(filter))
+			indexes = append(indexes, i)
+		}
+	}
+	if len(filters) < 2 {
+		return
+	}
+	for i, empty := range h.s.cfg.Retained.Probe(ctx, h.client.Tenant(), filters) {
+		out[indexes[i]].NoRetained = empty
+	}
 }
 
 // Matcher returns a function that reports whether a cursor for the filter covers a topic name. The

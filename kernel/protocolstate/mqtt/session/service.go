@@ -50,6 +50,8 @@ type Limits struct {
 	// SubscriptionBytes limits the total length of a session's filters (4 MiB), and
 	// FilterLevels the levels of one (200), each of which is a routing table node.
 	SubscriptionBytes, FilterLevels int
+	// Overlap limits the filters with wildcards of a persistent session that can match one name (64).
+	Overlap int
 	// SystemInterval is the time between updates of the $SYS statistics (10 s).
 	SystemInterval time.Duration
 	// PacketIDs limits a session's inbound QoS 2 publishes awaiting PUBREL (8,192), and
@@ -59,10 +61,10 @@ type Limits struct {
 	// two clients with the same ID that keep displacing each other: a connection waits, and is
 	// refused if the wait would exceed five seconds.
 	Takeovers, TakeoverBurst int
-	// BacklogBytes and BacklogAge limit a session's backlog per filter (256 MiB, 7 days). Beyond
-	// them the oldest messages are dropped.
-	BacklogBytes int64
-	BacklogAge   time.Duration
+	// BacklogBytes, BacklogMessages and BacklogAge limit a session's backlog (256 MiB, no limit,
+	// 7 days). Beyond them the oldest messages are dropped.
+	BacklogBytes, BacklogMessages int64
+	BacklogAge                    time.Duration
 }
 
 func (l Limits) withDefaults() Limits {
@@ -72,6 +74,7 @@ func (l Limits) withDefaults() Limits {
 	setDefault(&l.Subscriptions, 20_000)
 	setDefault(&l.SubscriptionBytes, 4<<20)
 	setDefault(&l.FilterLevels, 200)
+	setDefault(&l.Overlap, 64)
 	setDefault(&l.SystemInterval, 10*time.Second)
 	setDefault(&l.PacketIDs, 8192)
 	setDefault(&l.AllPacketIDs, 2_000_000)

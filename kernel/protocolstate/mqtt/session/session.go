@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
+	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
-	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
 
 // detachWait is how long Detach waits for the manager before it continues in the background.
@@ -28,6 +28,9 @@ type Request struct {
 	// Will, which may be nil, is published at Detach, or after its delay if the session has not
 	// resumed, or when the session ends. The loss of the connection's node counts as Detach.
 	Will *kernel.Will
+	// OneCopy delivers a message once, with the highest QoS, if several subscriptions that are not
+	// shared match it.
+	OneCopy bool
 }
 
 // Session is an attachment to a client ID's session. It is safe for concurrent use.
@@ -50,14 +53,16 @@ type Session struct {
 	detached   atomic.Bool
 	released   chan struct{} // closed once the manager has answered Detach
 
-	mu          sync.Mutex              // held during changes of the subscriptions
-	subs        pmap.Map[*subscription] // by filter; smaller than a map for a few
-	filterBytes int                     // total length of the keys of subs
+	mu          sync.Mutex // held during changes of the subscriptions
+	subs        subscriptionSet
+	filterBytes int // total length of the keys of subs
 	// draining holds the consumers of removed shared subscriptions, oldest first. They get no
 	// new deliveries, but the client can still settle theirs (MQTT 5.0, 3.10.4-3).
 	draining []*consume.Consumer
 	resumed  *Resumed // nil once Resume has returned it
 	inbox    inboxFeed
+	oneCopy  *transient.Overlap // nil without Request.OneCopy
+	overlaps *overlapCheck      // nil unless the session has more filters than may overlap
 
 	qos2 qos2
 }
@@ -105,6 +110,9 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 	h = &Session{
 		name: name{t.Name(), req.ClientID}, s: s, client: c, consumers: consumers, expiry: req.Expiry,
 		released: make(chan struct{}), onTakeover: taken,
+	}
+	if req.OneCopy {
+		h.oneCopy = new(transient.Overlap)
 	}
 	if will != nil && c.Identity().Grant != nil {
 		h.willTopic = string(will.Topic)
@@ -160,6 +168,8 @@ func (h *Session) restore(res *sessionpb.AttachResponse) {
 	h.inbox.locate(res.InboxTopic, res.InboxRevision)
 	filters := make(map[kernel.ShareGroupAddress]string)
 	numbered := make(map[int32]string)
+	h.subs.grow(len(res.Subscriptions))
+	h.resumed.Subscriptions = slices.Grow(h.resumed.Subscriptions, len(res.Subscriptions))
 	for _, stored := range res.Subscriptions {
 		sub := &subscription{
 			Subscription: stored.Kernel(), kind: kernel.TopicKind(stored.Kind), inbox: stored.Number > 0, number: stored.Number,
@@ -207,14 +217,14 @@ func (h *Session) Detach(e Ending) {
 	}
 	h.mu.Lock()
 	var consumers []*consume.Consumer
-	for _, sub := range h.subscriptions {
+	for sub := range h.subs.all {
 		consumers = append(consumers, h.stopFeed(sub)...)
 	}
 	leave(append(consumers, h.draining...))
 	if m := h.inbox.joined(); m != nil {
 		m.Leave()
 	}
-	h.subs = pmap.Map[*subscription]{}
+	h.subs = subscriptionSet{}
 	h.draining = nil
 	h.mu.Unlock()
 	req := &sessionpb.DetachRequest{
@@ -260,6 +270,3 @@ func (h *Session) lock() error {
 	}
 	return nil
 }
-
-// subscriptions yields the subscriptions with their filters. The caller holds mu.
-func (h *Session) subscriptions(yield func(string, *subscription) bool) { h.subs.Walk("", yield) }

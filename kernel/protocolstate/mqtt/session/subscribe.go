@@ -43,7 +43,9 @@ type Subscribed struct {
 	// the stored subscription is no longer permitted.
 	Number  int32
 	Existed bool // it has replaced a subscription to the same filter
-	Err     error
+	// NoRetained says that no retained message matches, so that the caller need not open a cursor.
+	NoRetained bool
+	Err        error
 
 	routed bool // all nodes were routing to it before
 }
@@ -121,7 +123,11 @@ func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed
 	if out, err = h.subscribeAll(ctx, specs); err != nil {
 		return nil, err
 	}
-	return out, h.sync(ctx, specs, out)
+	if err := h.sync(ctx, specs, out); err != nil {
+		return out, err
+	}
+	h.probeRetained(ctx, specs, out)
+	return out, nil
 }
 
 // sync waits until the other nodes know the new transient subscriptions, and until each retained
@@ -170,8 +176,15 @@ func (h *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed,
 	out := make([]Subscribed, len(specs))
 	for first := 0; first < len(specs); {
 		n := roundLength(specs[first:])
-		if err := h.subscribe(ctx, h.prepare(specs[first:first+n], out[first:])); err != nil {
+		round := h.prepare(specs[first:first+n], out[first:])
+		admitted := slices.Clone(round)
+		if err := h.subscribe(ctx, round); err != nil {
 			return nil, err
+		}
+		for _, c := range admitted {
+			if c.old == nil && c.out.Err != nil {
+				h.forgetOverlap(c.next)
+			}
 		}
 		first += n
 	}
@@ -194,13 +207,19 @@ func roundLength(specs []Spec) int {
 
 // prepare returns the changes that are valid, permitted and within the limits.
 func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
-	count, bytes := h.subs.Len(), h.filterBytes
+	count, bytes := h.subs.len(), h.filterBytes
+	h.watchOverlaps(specs)
+	round = make([]change, 0, len(specs))
 	for i := range specs {
 		filter := specs[i].Subscription.Filter
-		old, _ := h.subs.Get(filter)
+		old := h.subs.get(filter)
 		next, err := h.newSubscription(specs[i].Subscription, old)
 		if err == nil && old == nil {
-			if err = h.checkLimits(next, count+1, bytes+len(filter)); err == nil {
+			err = h.checkLimits(next, count+1, bytes+len(filter))
+			if err == nil {
+				err = h.admitOverlap(next)
+			}
+			if err == nil {
 				count, bytes = count+1, bytes+len(filter)
 			}
 		}
@@ -232,6 +251,10 @@ func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s
 	case old != nil && old.inbox == s.inbox && h.mayKeep(old, addr.Topic):
 		addr.Kind = old.kind
 		s.number = old.number
+		if !s.shared() { // it needs no other permission
+			s.kind = old.kind
+			return s, nil
+		}
 	case s.shared():
 		addr = h.client.ResolveSubscription(addr)
 	case s.inbox && !metacache.HasFixedKind(addr):
@@ -286,6 +309,7 @@ func (h *Session) subscribe(ctx context.Context, round []change) error {
 	round = slices.DeleteFunc(round, func(c change) bool { return c.out.Err != nil })
 	shared := slices.DeleteFunc(slices.Clone(round), func(c change) bool { return !c.next.shared() })
 	err := forEach(shared, func(_ int, c change) error { return h.join(ctx, c) })
+	h.subs.grow(len(round) - h.subs.len())
 	for _, c := range round { // also after an error, so that Detach finds the consumers
 		if c.out.Err == nil {
 			h.activate(c)
@@ -368,7 +392,7 @@ func (h *Session) activate(c change) {
 		c.out.routed = old.inbox
 	} else if !sub.shared() {
 		c.out.routed = old.live != nil && old.QoS >= sub.QoS
-		sub.live = h.s.cfg.Transient.Subscribe(h.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live})
+		sub.live = h.s.cfg.Transient.Subscribe(h.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live, Overlap: h.oneCopy})
 	} else if old.consumer != nil && old.QoS > 0 && old.kind == sub.kind {
 		old.consumer.Stop()
 		sub.retired, old.consumer = old.consumer, nil
@@ -382,10 +406,9 @@ func (h *Session) activate(c change) {
 }
 
 func (h *Session) put(sub *subscription) {
-	if !h.subs.Has(sub.Filter) {
+	if h.subs.put(sub) {
 		h.filterBytes += len(sub.Filter)
 	}
-	h.subs = h.subs.Put(sub.Filter, sub)
 }
 
 // stopFeed ends a subscription's delivery from memory and returns its consumers, which must
@@ -420,13 +443,14 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 	existed = make([]bool, len(filters))
 	req := &sessionpb.SubscribeRequest{Holder: h.holder}
 	for i, filter := range filters {
-		sub, _ := h.subs.Get(filter)
+		sub := h.subs.get(filter)
 		existed[i] = sub != nil
 		if sub == nil {
 			continue
 		}
-		h.subs = h.subs.Delete(filter)
+		h.subs.delete(filter)
 		h.filterBytes -= len(filter)
+		h.forgetOverlap(sub)
 		req.Subscriptions = append(req.Subscriptions, &sessionpb.Subscription{Filter: []byte(filter)})
 		h.drain(h.stopFeed(sub))
 	}
@@ -462,7 +486,7 @@ func (h *Session) Revoke() {
 		return
 	}
 	defer h.mu.Unlock()
-	for _, sub := range h.subscriptions {
+	for sub := range h.subs.all {
 		to := sub.to
 		if to == nil {
 			continue

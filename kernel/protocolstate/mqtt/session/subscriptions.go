@@ -31,6 +31,7 @@ func (r *record) subscriptions() ([]*sessionpb.Subscription, error) {
 
 // appendInbox appends the subscriptions of an inbox.
 func appendInbox(list []*sessionpb.Subscription, subs []inbox.Subscription) []*sessionpb.Subscription {
+	list = slices.Grow(list, len(subs))
 	for _, s := range subs {
 		kind := kernel.Filter
 		if s.Linked {
@@ -204,6 +205,9 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 			continue
 		}
 		linked := kernel.TopicKind(sub.Kind) == kernel.Linked
+		if private == nil {
+			private = make([]inbox.Subscription, 0, len(subs)-i)
+		}
 		private = append(private, inbox.Subscription{Subscription: sub.Kernel(), Linked: linked})
 		if !linked && old[i] != nil && kernel.TopicKind(old[i].Kind) == kernel.Linked {
 			r.m.cfg.Logger.Warn().Str("client", r.clientID).Bytes("filter", sub.Filter).

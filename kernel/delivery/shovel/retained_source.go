@@ -1,0 +1,83 @@
+package shovel
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// retainedSource sends the retained messages of an MQTT filter before the messages of the shovel's
+// queue. The queue exists before they are read, so the last message on each topic is its newest. A
+// shovel that is interrupted begins with the first topic again.
+type retainedSource struct {
+	Source
+	task  *shovelTask
+	after string // the last topic that was read
+	done  bool
+}
+
+// Receive implements Source.
+func (s *retainedSource) Receive(ctx context.Context) ([]*Message, error) {
+	if s.done {
+		return s.Source.Receive(ctx)
+	}
+	batch, err := s.read(ctx)
+	if len(batch) > 0 {
+		s.after = batch[len(batch)-1].Topic
+		return batch, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.done = true // Receive follows the settling of the previous batch
+	t := s.task
+	t.update(func() { t.progress.RetainedSent = true })
+	if err := t.save(ctx); err != nil {
+		return nil, err
+	}
+	return s.Source.Receive(ctx)
+}
+
+// read returns the next retained messages that the shovel's user may read.
+func (s *retainedSource) read(ctx context.Context) (batch []*Message, err error) {
+	service, spec := s.task.s, s.task.spec
+	c, err := service.client(spec, spec.Source.Tenant)
+	if err != nil {
+		return nil, err
+	}
+	size := 0
+	err = service.cfg.Retained.Browse(ctx, c, spec.Source.Topic, s.after, func(topic string, r *kernel.Record) bool {
+		m := &Message{Topic: topic}
+		m.View, m.Invalid = viewOfRetained(topic, *r)
+		batch = append(batch, m)
+		size += len(topic) + len(r.Value)
+		return len(batch) < spec.PrefetchCount() && size < MaxBatchBytes
+	})
+	return batch, err
+}
+
+// viewOfRetained encodes a retained message as a publish to its topic with the retain flag.
+func viewOfRetained(topic string, r kernel.Record) (*kernel.View, error) {
+	has := func(name string) bool {
+		return slices.ContainsFunc(r.Headers, func(h kernel.Header) bool { return h.Key == name })
+	}
+	ownKey := has(kernel.HeaderRoute) || !has(kernel.HeaderQoS) && !has(kernel.HeaderExchange) && r.Key != nil
+	r.Headers = slices.Clone(r.Headers)
+	removeHeaders(&r, kernel.HeaderExchange)
+	setKey(&r, topic, ownKey)
+	for _, name := range []string{kernel.HeaderQoS, kernel.HeaderRetain} {
+		if !has(name) {
+			addHeader(&r, name, headerOne)
+		}
+	}
+	return NewView(&r, true)
+}
+
+// Settle implements Source.
+func (s *retainedSource) Settle(ctx context.Context, batch []*Message) error {
+	if !s.done {
+		return nil
+	}
+	return s.Source.Settle(ctx, batch)
+}

@@ -1,0 +1,121 @@
+package inbox
+
+import (
+	"context"
+	"math"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// precision is the number of entries of a list that are examined for a count. The rest is estimated.
+type precision int
+
+const (
+	estimated precision = blockEntries
+	exact     precision = math.MaxInt
+)
+
+// Backlogs returns the subscriptions of a session with their message counts.
+func (x *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, err error) {
+	err = x.change(ctx, n, nil, func(b *box, s *session) error {
+		backlogs, err = b.backlogs(ctx, s, s.subs, exact)
+		return err
+	})
+	return backlogs, err
+}
+
+// backlogs counts the messages of subscriptions. The caller holds mu, which is released meanwhile.
+func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p precision) ([]Backlog, error) {
+	if len(subs) == 0 {
+		return nil, nil
+	}
+	subs = slices.Clone(subs)
+	b.mu.Unlock()
+	err := b.awaitIndex(ctx)
+	b.mu.Lock()
+	if err != nil {
+		return nil, err
+	}
+	backlogs := make([]Backlog, len(subs))
+	byNumber := make(map[int32]int, len(subs))
+	for i, sub := range subs {
+		backlogs[i].Subscription = sub.Subscription
+		byNumber[sub.Number] = i
+	}
+	for _, d := range s.pending {
+		switch i, ok := byNumber[d.number]; {
+		case !ok || d.state == settled || d.spare:
+		case d.state != released:
+			backlogs[i].Unacked++
+		case d.offset >= subs[i].filter.first:
+			backlogs[i].Ready++
+		}
+	}
+	for i, sub := range subs {
+		var all, plain, examined int64
+		next, err := b.eachEntry(sub.filter, s.unread(sub), sub.filter.end, p, func(e *entry) {
+			examined++
+			if s.awaits(b.lists, sub, e) {
+				all++
+				plain += bit(e.plain)
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+		if examined >= int64(p) { // the rest is taken to be like the sample
+			rest := b.lists.estimateEntries(sub.filter, next)
+			all += rest * all / examined
+			plain += rest * plain / examined
+		}
+		backlogs[i].Ready += all
+		backlogs[i].unreadPlain = plain
+	}
+	return backlogs, nil
+}
+
+// eachEntry calls fn for the entries of a list from offset up to end, and stops at the end of a block
+// once it has had p of them. It returns the offset at which to continue. The caller holds mu, which
+// is released meanwhile, but not during fn.
+func (b *box) eachEntry(f *filter, offset, end int64, p precision, fn func(*entry)) (next int64, err error) {
+	for n := 0; offset < end && n < int(p); {
+		entries, err := b.readList(f, offset)
+		if len(entries) == 0 || err != nil {
+			return end, err
+		}
+		offset = entries[len(entries)-1].offset + 1
+		entries = below(entries, end)
+		for i := range entries {
+			fn(&entries[i])
+		}
+		n += len(entries)
+	}
+	return offset, nil
+}
+
+// awaits reports whether an entry that the cursor has not passed is still to be delivered.
+func (s *session) awaits(l *lists, sub *subscription, e *entry) bool {
+	return s.receives(l, sub, e) && s.find(position{e.offset, sub.Number}) == nil
+}
+
+// Purge discards the messages of a session that were not delivered, and returns their number.
+func (x *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
+	err = x.change(ctx, n, nil, func(b *box, s *session) error {
+		end := b.end()
+		backlogs, err := b.backlogs(ctx, s, s.subs, exact)
+		if err == nil {
+			err = b.writable()
+		}
+		if err != nil {
+			return err
+		}
+		for _, backlog := range backlogs {
+			purged += backlog.Ready
+		}
+		s.skip(end)
+		b.discard(kernel.DiscardPurged, purged, s.clientID)
+		return b.commit([]kernel.KV{b.checkpoint(s)}, nil)
+	})
+	return purged, err
+}
