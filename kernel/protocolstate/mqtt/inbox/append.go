@@ -223,7 +223,13 @@ func (c *batchCompletion) add(n int, err error) (last bool) {
 	defer c.mu.Unlock()
 	c.waiting += n
 	if err != nil && c.err == nil {
-		c.err = kernel.Errorf(kernel.CodeUnknown, "", "", "failed to store a part of the batch: %v", err)
+		// After CodeUnknown the node sends the batch again, ahead of its other appends to the data group.
+		// A refusal would recur, and each attempt would store the first chunks once more.
+		code := kernel.CodeLimit
+		if kernel.Unserved(err) {
+			code = kernel.CodeUnknown
+		}
+		c.err = kernel.Errorf(code, "", "", "failed to store a part of the batch: %v", err)
 	}
 	return c.waiting == 0
 }

@@ -3,6 +3,7 @@ package inbox_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -115,6 +116,16 @@ func TestPlainBatchReachesOnlyLinkedSubscriptions(t *testing.T) {
 	f.publish("q", "m")
 	linked.want("k1", "k2", "m")
 	unlinked.want("m", "m")
+}
+
+func TestPartlyRefusedBatchHasAFinalOutcome(t *testing.T) {
+	f := newFixture(t, func(cfg *broker.Config) { cfg.Limits.Store.RecordBytes = 100 << 10 })
+	f.attach("c").subscribe(subscription("a", 1)).detach()
+	batch := brokertest.BatchOf("fits", strings.Repeat("x", 200<<10))
+	err := f.outcomes.Wait(t, f.send(datagroup.Append{Names: []kernel.InboxName{{Name: "a"}}, Batch: batch})).Err
+	if err == nil || kernel.CodeOf(err) != kernel.CodeLimit {
+		t.Errorf("outcome = %v (code %d), want CodeLimit, after which a node does not send the batch again", err, kernel.CodeOf(err))
+	}
 }
 
 func TestLoweringQoSKeepsTheBacklog(t *testing.T) {
