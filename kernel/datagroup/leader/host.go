@@ -268,7 +268,11 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 	if !ok {
 		return start.RUnlock
 	}
-	finishing, cancel := context.WithTimeout(ctx, workTime)
+	limit := workTime
+	if deadline, ok := ctx.Deadline(); ok { // work that is stuck must leave time for the transfer
+		limit = min(limit, time.Until(deadline)/4)
+	}
+	finishing, cancel := context.WithTimeout(ctx, limit)
 	l.work.hold()
 	l.work.await(finishing)
 	cancel()

@@ -85,6 +85,19 @@ func TestSupervisorReplacesWorkersOneAtATime(t *testing.T) {
 	until(t, "the worker of a removed job has stopped", func() bool { return len(s.Workers()) == 0 })
 }
 
+func TestStuckWorkLeavesTimeForTheTransfer(t *testing.T) {
+	f := newFixture(t)
+	l, _ := f.host.Leader(location)
+	l.work.begin()
+	defer l.work.end()
+	ctx, cancel := context.WithTimeout(t.Context(), workTime)
+	defer cancel()
+	defer f.host.Yield(ctx, 1)()
+	if err := ctx.Err(); err != nil {
+		t.Errorf("context of the transfer after Yield: got %v, want time left", err)
+	}
+}
+
 func TestSweeperDeletesMatchingKeysAfterAFailure(t *testing.T) {
 	f := newFixture(t)
 	const keys = 3*deleteKeys + 1
