@@ -214,7 +214,4 @@ type Queue struct {
 	// Declarer is the auth.Subject whose current permissions decide which MQTT topics and shared
 	// names the queue's dead letters may reach. It is empty for the operator, who has all.
 	Declarer string
-	// Incomplete is set for an exclusive queue that misses messages because its node was
-	// unreachable. That node closes the owner when it applies the change.
-	Incomplete bool
 }

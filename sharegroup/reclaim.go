@@ -14,9 +14,15 @@ func (w *Window) highestMark() int64 {
 // hold.
 func (g *Group) Unclaimed() bool {
 	return slices.ContainsFunc(g.windows, func(w *Window) bool {
-		offset, ok := w.Oldest()
-		return ok && offset < w.o.inherited
+		_, ok := w.Unclaimed()
+		return ok
 	})
+}
+
+// Unclaimed returns the lowest offset for which Group.Unclaimed is true.
+func (w *Window) Unclaimed() (offset int64, ok bool) {
+	offset, ok = w.Oldest()
+	return offset, ok && offset < w.o.inherited
 }
 
 // Reclaim gives a consumer a record that it got from an earlier leader and has held since. That

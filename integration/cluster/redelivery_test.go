@@ -42,8 +42,8 @@ func cut(name string, at func(*testCluster) *harness.Node) isolation {
 	}
 }
 
-// Acks from an isolated consumer have no effect once its messages are redelivered to
-// another consumer.
+// Acks from an isolated consumer have no effect once its process has ended and its messages are
+// redelivered to another consumer.
 func TestStaleHolderSettlesNothing(t *testing.T) {
 	requireNemeses(t)
 	for _, p := range []isolation{
@@ -87,8 +87,7 @@ func dialLongHeartbeat(t *testing.T, n *harness.Node) *connection {
 	return c
 }
 
-// staleHolder runs the scenario once. Without exclusivity either consumer may receive
-// the requeued messages.
+// staleHolder runs the scenario once.
 func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	a.t.Helper()
 	queue := harness.Name("stale")
@@ -113,25 +112,16 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	}
 	held := []amqp.Delivery{harness.Receive(a.t, theirs), harness.Receive(a.t, theirs)}
 	took := time.Since(begin)
-	// The stale node is to come back after a claim period, not during one.
-	harness.Wait(a.t, recoveryTimeout, "the leader is pinned", func() bool {
-		leader := a.leader()
-		return leader != n && leader.LeadGroup(harness.HomeGroup) == nil
-	})
-	harness.Must(a.t, old[0].Ack(false))
+	harness.Must(a.t, old[1].Ack(true))
 	p.join(a, n)
-	a.waitHealthy()
-	harness.Must(a.t, old[1].Ack(false))
-	if _, err := first.ch.QueueDeclarePassive(queue, true, false, false, false, nil); err != nil {
-		a.t.Errorf("stale ack closed the channel: %v", err) // else its settlements have been seen
+	if e := harness.Receive(a.t, first.closed); e == nil || e.Code != amqp.ConnectionForced {
+		a.t.Errorf("the connection of the ended process was closed with %v, want 320", e)
 	}
+	a.waitHealthy()
 	for _, d := range held {
 		harness.Must(a.t, d.Nack(false, true))
 	}
-	if exclusive {
-		mine = nil // closed, as its consumer was cancelled
-	}
-	a.expectRedelivery(mine, theirs)
+	a.expectRedelivery(theirs)
 	harness.Wait(a.t, harness.Timeout, "all is settled", func() bool {
 		q, err := second.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && q.Messages == 0
@@ -169,7 +159,7 @@ func (a *testCluster) takesOver(c *connection, queue string, exclusive bool) (d 
 }
 
 // expectRedelivery receives and acks both requeued messages.
-func (a *testCluster) expectRedelivery(mine, theirs <-chan amqp.Delivery) {
+func (a *testCluster) expectRedelivery(theirs <-chan amqp.Delivery) {
 	a.t.Helper()
 	late := time.NewTimer(recoveryTimeout)
 	defer late.Stop()
@@ -177,7 +167,6 @@ func (a *testCluster) expectRedelivery(mine, theirs <-chan amqp.Delivery) {
 	for len(came) < 2 {
 		var d amqp.Delivery
 		select {
-		case d = <-mine:
 		case d = <-theirs:
 		case <-late.C:
 			a.t.Fatalf("redelivered %v, want both requeued messages", came)

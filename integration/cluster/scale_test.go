@@ -30,9 +30,9 @@ func (a *testCluster) declareSpread(n *harness.Node, prefix string, count int) m
 }
 
 // Each of three nodes leads some queues, and the loss of one node, even of the catalog leader,
-// does not pause confirms on the queues that the others lead.
-func TestKillPausesOnlyItsOwnQueues(t *testing.T) {
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Args: []string{"--cluster-heartbeat", "2s"}})
+// fails no publish to the queues that the others lead. make bench-failures measures the delay.
+func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	victim := a.groupLeader(harness.CatalogGroup)
 	led := map[*harness.Node]string{}
 	for group, names := range a.declareSpread(victim, "q", 6) {
@@ -59,14 +59,11 @@ func TestKillPausesOnlyItsOwnQueues(t *testing.T) {
 				longest = max(longest, time.Since(begun))
 			}
 			t.Logf("the slowest confirm on %s took %v", queue, longest)
-			if longest > 1500*time.Millisecond {
-				t.Errorf("a confirm on %s took %v, want well under the election timeout of 2s", queue, longest)
-			}
 		})
 	}
 	group := a.queueGroup(led[victim])
 	victim.Kill()
-	leasesEnd := time.Now().Add(controller.LeaseFor(2 * time.Second))
+	leasesEnd := time.Now().Add(controller.DefaultLease)
 	for _, id := range []uint32{harness.CatalogGroup, group} {
 		_, err := a.c.NextGroupLeader(id, victim, recoveryTimeout)
 		a.must(err, "elect a leader")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -21,7 +22,6 @@ type exclusiveListener struct {
 	t          *testing.T
 	queue      string
 	deliveries <-chan amqp.Delivery
-	closed     chan *amqp.Error
 }
 
 func listenExclusively(t *testing.T, n *harness.Node, key string, args amqp.Table) *exclusiveListener {
@@ -34,7 +34,7 @@ func listenExclusively(t *testing.T, n *harness.Node, key string, args amqp.Tabl
 	q, err := ch.QueueDeclare("", false, false, true, false, args)
 	harness.Must(t, err)
 	harness.Must(t, ch.QueueBind(q.Name, key, "amq.topic", false, nil))
-	l := &exclusiveListener{t: t, queue: q.Name, closed: conn.NotifyClose(make(chan *amqp.Error, 1))}
+	l := &exclusiveListener{t: t, queue: q.Name}
 	l.deliveries, err = ch.Consume(q.Name, "", true, false, false, false, nil)
 	harness.Must(t, err)
 	return l
@@ -44,20 +44,6 @@ func (l *exclusiveListener) expect(want string) {
 	l.t.Helper()
 	if got := string(harness.Receive(l.t, l.deliveries).Body); got != want {
 		l.t.Fatalf("the exclusive queue delivered %q, want %q", got, want)
-	}
-}
-
-// expectClose checks that the connection is closed with 320, after at most the delivery that was
-// under way.
-func (l *exclusiveListener) expectClose(underWay string) {
-	l.t.Helper()
-	if e := harness.Receive(l.t, l.closed); e == nil || e.Code != amqp.ConnectionForced || !strings.Contains(e.Reason, "missed messages") {
-		l.t.Errorf("the owner's connection ended with %v, want 320 for missed messages", e)
-	}
-	for d := range l.deliveries {
-		if string(d.Body) != underWay {
-			l.t.Errorf("the exclusive queue delivered %q after a dropped message", d.Body)
-		}
 	}
 }
 
@@ -83,9 +69,9 @@ func queueExists(t *testing.T, n *harness.Node, name string) bool {
 	return false
 }
 
-// Every kind of publisher is confirmed while the exclusive queue of a failed node still exists, so
-// none has waited for the end of that node's process.
-func TestFailedNodeDoesNotDelayPublishes(t *testing.T) {
+// Every kind of publish to the exclusive queue of a failed node is confirmed once its process has
+// ended, and reaches its other queues once.
+func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 	for name, fail := range map[string]func(*harness.Node) error{
 		"kill":  func(n *harness.Node) error { n.Kill(); return nil },
 		"pause": (*harness.Node).Pause,
@@ -125,15 +111,13 @@ func TestFailedNodeDoesNotDelayPublishes(t *testing.T) {
 			}
 
 			harness.Must(t, fail(failing))
-			for _, p := range publishers {
+			for _, p := range slices.Backward(publishers) { // the broker's own publishes do not block this loop
 				p.publish()
 			}
-			harness.Wait(t, recoveryTimeout, "the dropped messages are counted", func() bool {
-				return from.Metric(t, `trivium_messages_discarded_total{reason="node_unreachable"}`) == float64(len(publishers))
-			})
-			if !queueExists(t, from, last.queue) {
-				t.Error("the publishes waited until the exclusive queues were deleted")
+			if queueExists(t, from, last.queue) {
+				t.Error("a publish was confirmed while its exclusive queue still existed")
 			}
+			harness.Wait(t, recoveryTimeout, "a dropped message is counted", func() bool { return from.Discards(t)["node_unreachable"] > 0 })
 			harness.Wait(t, recoveryTimeout, "the durable queue has every message once", func() bool {
 				q, err := c.ch.QueueDeclarePassive("orders", true, false, false, false, nil)
 				harness.Must(t, err)
@@ -143,34 +127,29 @@ func TestFailedNodeDoesNotDelayPublishes(t *testing.T) {
 	}
 }
 
-// A node that returns closes the owners of the exclusive queues that missed a message, and only
-// those, also if the node that dropped the message has failed since.
-func TestReturningNodeClosesIncompleteQueues(t *testing.T) {
-	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1})
-	dropping, other, paused := a.c.Nodes[0], a.c.Nodes[1], a.c.Nodes[2]
-	harness.Must(t, other.Lead())
-	missing, untouched := listenExclusively(t, paused, "missing", nil), listenExclusively(t, paused, "untouched", nil)
-	first, second := openAMQP(t, dropping, true), openAMQP(t, other, true)
-	for _, c := range []*connection{first, second} {
-		publishTopic(t, c, "missing", "before")
-		missing.expect("before")
-	}
-
+// The exclusive queues of a node that is silent for less than the node timeout miss nothing.
+func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Args: []string{"--cluster-node-timeout", "20s"}})
+	from, paused := a.c.Nodes[0], a.c.Nodes[2]
+	harness.Must(t, from.Lead())
+	l, c := listenExclusively(t, paused, "key", nil), openAMQP(t, from, true)
 	harness.Must(t, paused.Pause())
-	publishTopic(t, first, "missing", "under way")
-	publishTopic(t, first, "missing", "dropped")
-	dropping.Kill()
-	later, err := second.ch.PublishWithDeferredConfirm("amq.topic", "missing", false, false, amqp.Publishing{Body: []byte("later")})
+	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
 	harness.Must(t, err)
-	harness.Must(t, paused.Continue())
-
-	missing.expectClose("under way")
-	if !later.Wait() {
-		t.Error("the publish during the node's return was nacked")
+	harness.Wait(t, recoveryTimeout, "the node is fenced", func() bool {
+		log, err := os.ReadFile(from.Logs)
+		return err == nil && strings.Contains(string(log), "it is fenced")
+	})
+	if confirm.Acked() {
+		t.Error("the publish was confirmed while the queue's node was paused")
 	}
-	harness.Wait(t, recoveryTimeout, "the incomplete queue is deleted", func() bool { return !queueExists(t, other, missing.queue) })
-	publishTopic(t, second, "untouched", "after")
-	untouched.expect("after")
+	harness.Must(t, paused.Continue())
+	l.expect("during")
+	if !confirm.Wait() {
+		t.Error("the publish during the pause got a nack, want an ack")
+	}
+	publishTopic(t, c, "key", "after")
+	l.expect("after")
 }
 
 // A publisher that is cut off from all nodes drops nothing, although it reaches no exclusive queue.

@@ -43,7 +43,7 @@ func TestUpgrade(t *testing.T) {
 // Under load on all three protocols, three nodes are upgraded in turn, one is rolled back and upgraded
 // again, and the upgrade is finalized. Nothing confirmed is lost, and no job of a running node is repeated.
 func testRollingUpgrade(t *testing.T, present, next string) {
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Args: []string{"--cluster-heartbeat", "2s"}}, 21) // a busy machine must not cost a node its lease
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 21)
 	step := func(name string, restarted *harness.Node, change func()) {
 		if t.Failed() {
 			t.FailNow()

@@ -80,7 +80,6 @@ type Broker struct {
 	settings Settings
 	log      zerolog.Logger
 	clients  clients
-	outages  outages
 
 	started        chan struct{} // closed when the default tenant and administrator exist
 	failed         chan struct{} // closed when the node fails
@@ -106,8 +105,6 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		started: make(chan struct{}), failed: make(chan struct{}), catalogChanged: make(chan struct{}, 1),
 	}
 	b.clients.init(b.log)
-	b.outages = outages{b: b, revisions: make(map[kernel.ProcessID]uint64)}
-	b.View.Watch(b.outages.watch)
 	discards := kernel.NewDiscards(b.log)
 	b.traffic = kernel.NewTraffic(discards)
 	b.events = clientevent.NewLog()
@@ -160,9 +157,10 @@ func (b *Broker) startServices() {
 	n.ServeBroker(router.Handle)
 	b.View.Watch(b.onCatalog)
 	b.Controller = controller.New(controller.Config{
-		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat), OnEnded: b.onEnded, Logger: b.log,
+		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat),
+		PortClosed: n.PortClosed, OnEnded: b.onEnded, Logger: b.log,
 	})
-	b.Groups = datagroup.New(datagroup.Config{Router: router, Epoch: n.Epoch, Outages: &b.outages, Discards: discards, Logger: b.log})
+	b.Groups = datagroup.New(datagroup.Config{Router: router, Epoch: n.Epoch, Discards: discards, Logger: b.log})
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,

@@ -19,7 +19,7 @@ const (
 	// maxWait is the longest delay of one Wait call.
 	maxWait = 2 * time.Second
 	// stallTime is how long a process may leave appends unanswered before Wait stops delaying
-	// their publishers, which have other targets.
+	// their publishers, which have other targets. It delays them again from half of maxQueueBytes on.
 	stallTime = time.Second
 )
 
@@ -54,7 +54,6 @@ type entry struct {
 
 	result   kernel.Result
 	complete bool // result is final
-	dropped  bool // the publisher was confirmed during an outage, and gets no result
 }
 
 // directLeader returns the local leader if appends may call it, and otherwise nil. The appends to a
@@ -103,7 +102,7 @@ func (g *group) awaitRoom() <-chan struct{} {
 	q := &g.queue
 	// A local leader is called directly again only once the queue is empty.
 	full := q.bytes >= queueBytes || q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil
-	if !full || g.loc.Process != 0 && time.Since(q.progress) >= stallTime {
+	if !full || g.loc.Process != 0 && time.Since(q.progress) >= stallTime && q.bytes < maxQueueBytes/2 {
 		return nil
 	}
 	return q.room.Wait()
@@ -125,15 +124,10 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	if e.size > maxAppendBytes {
 		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
 	}
-	err := g.enqueue(e)
-	if err == ErrDropped {
-		g.reportDropped(e)
-		return nil
-	}
-	return err
+	return g.enqueue(e)
 }
 
-// enqueue adds an entry to the queue. Errors: ErrDropped, errClosed, errQueueLimit, errSequenceBroken.
+// enqueue adds an entry to the queue. Errors: errClosed, errQueueLimit, errSequenceBroken.
 func (g *group) enqueue(e *entry) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -143,8 +137,6 @@ func (g *group) enqueue(e *entry) error {
 		return errClosed
 	case e.sequence.isBroken():
 		return errSequenceBroken
-	case g.outage.drops(e.targets):
-		return ErrDropped
 	case q.bytes >= maxQueueBytes:
 		return errQueueLimit
 	case q.bytes == 0:
@@ -152,10 +144,6 @@ func (g *group) enqueue(e *entry) error {
 	}
 	q.entries = append(q.entries, e)
 	q.bytes += e.size
-	if !g.outage.watching && g.mayDrop() {
-		g.outage.watching = true
-		go g.watchOutage()
-	}
 	if q.sending {
 		kernel.Signal(q.wake)
 		return nil
@@ -241,8 +229,8 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 // were dropped, because the process has ended.
 func (g *group) reportUnanswered(list []*entry) {
 	for _, e := range list {
-		if e.result.Err == nil && !e.dropped {
-			g.countDropped(e)
+		if e.result.Err == nil && e.targets != nil {
+			g.client.cfg.Discards.Add(kernel.DiscardUnreachable, int64(len(e.targets.Partitions)), kernel.DiscardSource{})
 		}
 	}
 	g.report(list)
@@ -313,9 +301,6 @@ func (q *appendQueue) trim() {
 func (g *group) report(list []*entry) {
 	var flush []kernel.Completion
 	for _, e := range list {
-		if e.dropped {
-			continue
-		}
 		if e.done == nil {
 			if e.result.Err != nil && e.targets != nil {
 				g.client.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Err: e.result.Err})

@@ -31,8 +31,7 @@ type appendStream struct {
 
 	// Only run uses these.
 	slots      map[*Targets]uint32
-	partitions int    // in slots
-	revision   uint64 // group.markRevision when slots was last cleared
+	partitions int // in slots
 
 	// group.mu guards these.
 	answered bool  // an append has got its final outcome
@@ -117,11 +116,6 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 	if !open || len(unsent) == 0 {
 		return nil
 	}
-	if revision := s.markRevision(); revision != s.revision {
-		s.revision = revision
-		clear(s.slots)
-		s.partitions = 0
-	}
 	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
 	for _, e := range unsent {
 		if size >= batchBytes {
@@ -135,7 +129,6 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 				s.partitions = 0
 			}
 			e.msg.Slot, e.msg.Targets = uint32(len(s.slots)+1), encodeTargets(e.targets)
-			e.msg.Targets.Revision = max(e.targets.Revision, s.revision)
 			s.slots[e.targets] = e.msg.Slot
 			s.partitions += len(e.targets.Partitions)
 			size += len(e.targets.Partitions) * 2 * len(kernel.TopicID{})
@@ -155,7 +148,6 @@ func (s *appendStream) receive() error {
 			return rpc.Error(err)
 		}
 		s.mu.Lock()
-		s.outage.dropped = nil
 		list = s.record(msg, endsStream, list[:0])
 		empty := len(s.queue.entries) == 0
 		s.mu.Unlock()

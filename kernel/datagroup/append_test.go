@@ -208,14 +208,18 @@ func TestUnreachableProcess(t *testing.T) {
 	g := c.nodes[0].group(kernel.Location{Process: 9})
 	var out outcomes
 	const size = 8 << 20
-	n := 0
+	appendValue(t, g, size, &out, 0)
+	eventually(t, "Wait no longer delays publishers", func() bool { return g.awaitRoom() == nil })
+	n := 1
 	for g.Append(&Append{Targets: testTargets, Batch: make([]byte, size)}, &out, uint64(n)) == nil {
 		n++
 		if n > maxQueueBytes/size {
 			t.Fatalf("%d appends of %d bytes were queued, want a limit of %d bytes", n, size, maxQueueBytes)
 		}
 	}
-	eventually(t, "Wait no longer delays publishers", func() bool { return g.awaitRoom() == nil })
+	if g.awaitRoom() == nil {
+		t.Error("Wait does not delay publishers whose appends would be refused")
+	}
 	c.endProcess(9)
 	for token, res := range out.await(t, n) {
 		if res.Err != nil {

@@ -35,8 +35,6 @@ type Config struct {
 	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
 	// may be nil.
 	Discards *kernel.Discards
-	// Outages may be nil; appends then wait until an unreachable process has ended.
-	Outages Outages
 	// Epoch returns the epoch of a data group that this node leads; see raftgroup.Epoch. An offset
 	// may name different records in different epochs. It may be nil.
 	Epoch func(group uint32) uint32
@@ -75,11 +73,11 @@ func (c *Client) Close() { c.cancel() }
 // Appends are numbered. After a leader change or a broken stream, the leader reports the outcomes of
 // those that were applied, and the others are sent again in order. After 30 s without a leader they
 // complete with CodeUnavailable, or with CodeUnknown if a leader may have applied them. Appends
-// to a process that has ended count as stored, because its queues were deleted. So do those to the
-// exclusive queues of a process that no node reaches; see Outages.
+// to a silent process wait until it answers or ends. They then count as stored, because its queues
+// were deleted.
 //
 // A consumer joins again at each new leader. It keeps its unacked records and its role, and its
-// uncommitted acks are sent again, unless it comes after the leader's claim period. The records
+// uncommitted acks are sent again, unless its process has ended. The records
 // are then delivered again, and an exclusive consumer ends with CodeFenced.
 // A fetching consumer joins only at this node's leader, is a Fetcher, and ends with the term.
 func (c *Client) Group(loc kernel.Location) Group { return c.group(loc) }
@@ -205,7 +203,6 @@ type group struct {
 	dialing bool
 	waiters int // for a link
 	queue   appendQueue
-	outage  outage
 }
 
 // admitting returns local if it takes appends, and otherwise nil. The caller holds mu.

@@ -467,6 +467,7 @@ func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, ack := range acks {
 		lost = m.ledger.settled(ack) || lost
 	}
+	refusals := m.ledger.refusals
 	m.requestConfirm()
 	m.mu.Unlock()
 	switch {
@@ -476,13 +477,45 @@ func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 		return errFailover
 	}
 	err := a.inner.Commit(ctx, acks)
-	switch {
-	case replays:
+	if replays {
 		return nil
-	case err == nil && lost:
+	}
+	if err != nil && kernel.Unserved(err) {
+		err = m.commitAtNextLeader(ctx, a, refusals)
+	}
+	if err == nil && lost {
 		return errFailover
 	}
 	return err
+}
+
+// commitAtNextLeader finishes a Commit whose attachment has failed. The consumer claims the records
+// and repeats the acks when it joins again. refusals is ledger.refusals at the start of the Commit.
+func (m *consumer) commitAtNextLeader(ctx context.Context, failed *attachment, refusals int) error {
+	ctx, cancel := context.WithTimeout(ctx, m.group.client.leaderWait)
+	defer cancel()
+	for ctx.Err() == nil {
+		m.mu.Lock()
+		a := m.at
+		lost := m.reason != nil || m.left || m.ledger.refusals != refusals
+		attached := m.attached.Wait()
+		m.mu.Unlock()
+		if lost {
+			return errFailover
+		}
+		if a == nil || a == failed {
+			select {
+			case <-attached:
+			case <-ctx.Done():
+			}
+			continue
+		}
+		if err := a.inner.Commit(ctx, nil); err == nil || !kernel.Unserved(err) {
+			return err
+		}
+		failed = a
+	}
+	return kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", m.group.errNoLeader())
 }
 
 // awaitLeader waits until acks no longer wait. The caller holds mu, which is released meanwhile.

@@ -158,8 +158,7 @@ type Consumer interface {
 	// Settle settles the records first..last that the consumer holds. It never blocks.
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	// Commit is Settle that waits until these and all earlier acks are durable. It waits
-	// for a leader. It fails if the consumer has lost one of the records, or the leader during
-	// the call.
+	// for a leader, also for the next one. It fails if the consumer has lost one of the records.
 	Commit(ctx context.Context, acks []kernel.Ack) error
 	// Acquire takes up to max records without credit and passes them to fn, with the number
 	// that are still ready. fn is not called if a kernel.FlowController defers the records.

@@ -22,6 +22,7 @@ type ledger struct {
 	// kept: its record may be with another consumer by now, whose claim must win.
 	unconfirmed []kernel.Ack
 	confirming  int // length of the prefix that a confirmer waits for
+	refusals    int // claims of unconfirmed acks that a leader has refused
 }
 
 func (l *ledger) empty() bool { return l.held.empty() && l.lost.empty() && len(l.unconfirmed) == 0 }
@@ -91,6 +92,8 @@ func (l *ledger) refused(records []kernel.RecordID) (unacked []kernel.RecordID) 
 		if l.held.remove(r) {
 			l.lost.add(r)
 			unacked = append(unacked, r)
+		} else {
+			l.refusals++
 		}
 	}
 	return unacked

@@ -110,6 +110,8 @@ type Cluster struct {
 	// ReplaceAfter is how long a node may be unreachable before its replicas are moved to
 	// other nodes; 0 means 5 minutes.
 	ReplaceAfter time.Duration
+	// NodeTimeout is how long a process may be silent before it is ended; 0 means 10 s.
+	NodeTimeout time.Duration
 }
 
 // Node holds a process's replicas of the catalog and of some data groups, which share one

@@ -114,7 +114,9 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		Identity:       cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		ClusterVersion: f.ClusterVersion,
 		Listener:       l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
-		Settings:  catalog.Settings{DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat},
+		Settings: catalog.Settings{
+			DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat, NodeTimeout: c.NodeTimeout,
+		},
 		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone,
 		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
@@ -267,9 +269,9 @@ func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnIn
 	return n.Cluster.BrokerConn(ctx, raftID)
 }
 
-// Unreachable is cluster.Manager.Unreachable, and false without a cluster.
-func (n *Node) Unreachable(ctx context.Context, raftID string, wait time.Duration) bool {
-	return n.Cluster != nil && n.Cluster.Unreachable(ctx, raftID, wait)
+// PortClosed is cluster.Manager.PortClosed, and false without a cluster.
+func (n *Node) PortClosed(ctx context.Context, raftID string) bool {
+	return n.Cluster != nil && n.Cluster.PortClosed(ctx, raftID)
 }
 
 func (n *Node) relayedPeers() int {

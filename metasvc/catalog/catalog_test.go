@@ -280,7 +280,7 @@ func ops(t *rapid.T) []Op {
 			epoch := rapid.Uint32Range(0, 2).Draw(t, "epoch")
 			return rapid.SampledFrom([]Op{
 				PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b", n}, Bootstrap: n, Ready: true, Pinned: true, Epoch: epoch, Survivor: n}},
-				PutSettings{Settings{DataGroups: int(epoch), ReplicationFactor: 5, ReplaceAfter: 7, Heartbeat: 9}},
+				PutSettings{Settings{DataGroups: int(epoch), ReplicationFactor: 5, ReplaceAfter: 7, Heartbeat: 9, NodeTimeout: 11}},
 			}).Draw(t, "op")
 		case 14:
 			return DropBinding{bd}

@@ -285,7 +285,7 @@ func encodeQueue(v *kernel.Queue) *pb.Queue {
 	}
 	return &pb.Queue{
 		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive,
-		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer), Incomplete: v.Incomplete,
+		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer),
 	}
 }
 
@@ -295,7 +295,7 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 	}
 	return &kernel.Queue{
 		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive,
-		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer), Incomplete: m.Incomplete,
+		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer),
 	}
 }
 
@@ -492,12 +492,14 @@ func decodeDataGroup(m *pb.DataGroup) DataGroup {
 func encodeSettings(v *Settings) *pb.Settings {
 	return &pb.Settings{
 		DataGroups: uint32(v.DataGroups), ReplicationFactor: uint32(v.ReplicationFactor), ReplaceAfter: int64(v.ReplaceAfter), Heartbeat: int64(v.Heartbeat),
+		NodeTimeout: int64(v.NodeTimeout),
 	}
 }
 
 func decodeSettings(m *pb.Settings) Settings {
 	return Settings{
 		DataGroups: int(m.DataGroups), ReplicationFactor: int(m.ReplicationFactor), ReplaceAfter: time.Duration(m.ReplaceAfter), Heartbeat: time.Duration(m.Heartbeat),
+		NodeTimeout: time.Duration(m.NodeTimeout),
 	}
 }
 

@@ -8,7 +8,11 @@ type Settings struct {
 	ReplicationFactor int           // replicas of each data group
 	ReplaceAfter      time.Duration // how long a node may be unreachable before its replicas move
 	Heartbeat         time.Duration // how long followers wait for their leader before an election
+	NodeTimeout       time.Duration // how long a process may be silent before it is ended; 0 means the default
 }
+
+// DefaultNodeTimeout is the default of Settings.NodeTimeout.
+const DefaultNodeTimeout = 10 * time.Second
 
 // PutSettings replaces the cluster's settings.
 type PutSettings struct{ Settings Settings }

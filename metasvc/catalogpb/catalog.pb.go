@@ -1704,7 +1704,6 @@ type Queue struct {
 	Owner         uint64                 `protobuf:"varint,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Arguments     []*Argument            `protobuf:"bytes,6,rep,name=arguments,proto3" json:"arguments,omitempty"`
 	Declarer      []byte                 `protobuf:"bytes,7,opt,name=declarer,proto3" json:"declarer,omitempty"`
-	Incomplete    bool                   `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1786,13 +1785,6 @@ func (x *Queue) GetDeclarer() []byte {
 		return x.Declarer
 	}
 	return nil
-}
-
-func (x *Queue) GetIncomplete() bool {
-	if x != nil {
-		return x.Incomplete
-	}
-	return false
 }
 
 type Group struct {
@@ -3203,6 +3195,7 @@ type Settings struct {
 	ReplicationFactor uint32                 `protobuf:"varint,2,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
 	ReplaceAfter      int64                  `protobuf:"varint,3,opt,name=replace_after,json=replaceAfter,proto3" json:"replace_after,omitempty"` // nanoseconds
 	Heartbeat         int64                  `protobuf:"varint,4,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                           // nanoseconds
+	NodeTimeout       int64                  `protobuf:"varint,5,opt,name=node_timeout,json=nodeTimeout,proto3" json:"node_timeout,omitempty"`    // nanoseconds; 0 means the default
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3261,6 +3254,13 @@ func (x *Settings) GetReplaceAfter() int64 {
 func (x *Settings) GetHeartbeat() int64 {
 	if x != nil {
 		return x.Heartbeat
+	}
+	return 0
+}
+
+func (x *Settings) GetNodeTimeout() int64 {
+	if x != nil {
+		return x.NodeTimeout
 	}
 	return 0
 }
@@ -3410,7 +3410,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05dedup\x18\x04 \x01(\x12R\x05dedup\x12\x1c\n" +
-	"\tevictable\x18\x05 \x01(\bR\tevictable\"\xff\x01\n" +
+	"\tevictable\x18\x05 \x01(\bR\tevictable\"\xe5\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x18\n" +
 	"\adurable\x18\x02 \x01(\bR\adurable\x12\x1f\n" +
@@ -3419,10 +3419,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\texclusive\x18\x04 \x01(\bR\texclusive\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\x04R\x05owner\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x1a\n" +
-	"\bdeclarer\x18\a \x01(\fR\bdeclarer\x12\x1e\n" +
-	"\n" +
-	"incomplete\x18\b \x01(\bR\n" +
-	"incomplete\"\xc1\x03\n" +
+	"\bdeclarer\x18\a \x01(\fR\bdeclarerJ\x04\b\b\x10\t\"\xc1\x03\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12;\n" +
 	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x14\n" +
@@ -3548,13 +3545,14 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x05ready\x18\x04 \x01(\bR\x05ready\x12\x16\n" +
 	"\x06pinned\x18\x05 \x01(\bR\x06pinned\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bsurvivor\x18\a \x01(\fR\bsurvivor\"\x9d\x01\n" +
+	"\bsurvivor\x18\a \x01(\fR\bsurvivor\"\xc0\x01\n" +
 	"\bSettings\x12\x1f\n" +
 	"\vdata_groups\x18\x01 \x01(\rR\n" +
 	"dataGroups\x12-\n" +
 	"\x12replication_factor\x18\x02 \x01(\rR\x11replicationFactor\x12#\n" +
 	"\rreplace_after\x18\x03 \x01(\x03R\freplaceAfter\x12\x1c\n" +
-	"\theartbeat\x18\x04 \x01(\x03R\theartbeatB1Z/github.com/trivium-mq/trivium/metasvc/catalogpbb\x06proto3"
+	"\theartbeat\x18\x04 \x01(\x03R\theartbeat\x12!\n" +
+	"\fnode_timeout\x18\x05 \x01(\x03R\vnodeTimeoutB1Z/github.com/trivium-mq/trivium/metasvc/catalogpbb\x06proto3"
 
 var (
 	file_metasvc_catalogpb_catalog_proto_rawDescOnce sync.Once

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/keepalive"
 
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -140,6 +141,9 @@ func (b *brokerConns) serve(mux *transport.Mux) {
 	b.work.Go(func() { b.accept(mux.Listener(transport.KindTunnel), b.node.serveTunnel) })
 	b.server = serveGRPC(l, rpc.MaxMessage, &clusterpb.Peer_ServiceDesc, peerService{b.node},
 		grpc.UnknownServiceHandler(b.handle), grpc.MaxConcurrentStreams(maxBrokerStreams),
+		// A leader requeues the records of a node's consumers when their stream breaks, so the
+		// connection of a silent node must outlast its process.
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: maxNodeTimeout}),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.ReadBufferSize(brokerBuffer), grpc.WriteBufferSize(brokerBuffer))
 }

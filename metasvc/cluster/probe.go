@@ -2,76 +2,61 @@ package cluster
 
 import (
 	"context"
-	"time"
+	"errors"
+	"syscall"
 
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
-// pingSteps divides the time of a ping. A pause of the pinging node then uses up only one step.
-const pingSteps = 6
-
-// Unreachable reports whether no node reaches a member: this node and all others that answer have
-// pinged it without a reply for the given time, and together they are a majority. It is therefore
-// false on a node that is cut off itself. It returns as soon as a ping succeeds.
-func (mgr *Manager) Unreachable(ctx context.Context, raftID string, wait time.Duration) bool {
-	// A member that has failed as well delays the result by this margin.
-	ctx, cancel := context.WithTimeout(ctx, wait+wait/2)
-	defer cancel()
-	type answer struct{ given, reached bool }
-	others := mgr.others()
-	answers := make(chan answer, len(others))
-	for _, p := range others {
-		go func() {
-			if p.Raft == raftID {
-				reached, err := mgr.ping(ctx, raftID, wait)
-				answers <- answer{err == nil, reached}
-				return
-			}
-			var reply *clusterpb.ProbeReply
-			client, err := mgr.peerClient(ctx, p.Raft)
-			if err == nil {
-				reply, err = client.Probe(ctx, &clusterpb.ProbeRequest{Raft: raftID, WaitMillis: uint32(wait.Milliseconds())})
-			}
-			answers <- answer{err == nil, reply.GetReached()}
-		}()
+// PortClosed reports whether this node and enough others to form a majority find the cluster port of
+// a member closed, as after a crash of its process. The port of a node that hangs or is cut off is
+// not closed. It returns false when ctx ends.
+func (mgr *Manager) PortClosed(ctx context.Context, raftID string) bool {
+	if !mgr.refuses(ctx, raftID) {
+		return false
 	}
-	failed := 0
-	for range others {
-		switch a := <-answers; {
-		case a.reached:
-			return false
-		case a.given:
-			failed++
-		}
-	}
-	return raftID != mgr.Self().Raft && 2*failed > len(others)+1
-}
-
-// ping reports whether a member answers within the given time, on any path. The error is that of ctx.
-func (mgr *Manager) ping(ctx context.Context, raftID string, wait time.Duration) (reached bool, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answered := make(chan struct{}, pingSteps)
-	for range pingSteps {
-		go func() {
-			client, err := mgr.peerClient(ctx, raftID)
-			if err == nil {
-				_, err = client.Ping(ctx, &kernelpb.Empty{})
-			}
-			if err == nil {
-				answered <- struct{}{}
-			}
-		}()
-		select {
-		case <-answered:
-			return true, nil
-		case <-time.After(wait / pingSteps):
-		case <-ctx.Done():
-			return false, ctx.Err()
+	others := mgr.others()
+	answers := make(chan bool, len(others))
+	for _, p := range others {
+		go func() { answers <- p.Raft != raftID && mgr.findsClosed(ctx, p.Raft, raftID) }()
+	}
+	closed := 1
+	for range others {
+		if <-answers {
+			closed++
+		}
+		if 2*closed > len(others)+1 {
+			return true
 		}
 	}
-	return len(answered) > 0, nil
+	return false
+}
+
+// refuses reports whether a member's host refuses a connection to its cluster port.
+func (mgr *Manager) refuses(ctx context.Context, raftID string) bool {
+	address, err := mgr.resolve(raftID)
+	if err != nil {
+		return false
+	}
+	c, _, err := mgr.mux.Dial(ctx, address, transport.Hello{Kind: transport.KindRPC, To: raftID})
+	if err == nil {
+		closeSocket(c)
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// findsClosed is refuses on the member witness.
+func (mgr *Manager) findsClosed(ctx context.Context, witness, raftID string) bool {
+	client, err := mgr.peerClient(ctx, witness)
+	if err != nil {
+		return false
+	}
+	reply, _ := client.Probe(ctx, &clusterpb.ProbeRequest{Raft: raftID}) // nil after an error
+	return reply.GetClosed()
 }
 
 // relayedGroups returns the replicas of a member that sends no heartbeats but can be reached
@@ -98,18 +83,12 @@ func (mgr *Manager) peerClient(ctx context.Context, raftID string) (clusterpb.Pe
 // peerService implements clusterpb.PeerServer.
 type peerService struct{ node *Manager }
 
-// Ping implements clusterpb.PeerServer.
-func (peerService) Ping(context.Context, *kernelpb.Empty) (*kernelpb.Empty, error) {
-	return &kernelpb.Empty{}, nil
-}
-
 // Probe implements clusterpb.PeerServer.
 func (s peerService) Probe(ctx context.Context, req *clusterpb.ProbeRequest) (*clusterpb.ProbeReply, error) {
 	if _, err := s.node.memberCaller(ctx); err != nil {
 		return nil, err
 	}
-	reached, err := s.node.ping(ctx, req.Raft, time.Duration(req.WaitMillis)*time.Millisecond)
-	return &clusterpb.ProbeReply{Reached: reached}, err
+	return &clusterpb.ProbeReply{Closed: s.node.refuses(ctx, req.Raft)}, nil
 }
 
 // Status implements clusterpb.PeerServer.

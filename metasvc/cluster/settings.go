@@ -28,6 +28,8 @@ const (
 	minReplaceAfter = time.Second
 	minHeartbeat    = 100 * time.Millisecond
 	maxHeartbeat    = 30 * time.Second
+	minNodeTimeout  = 5 * time.Second
+	maxNodeTimeout  = 20 * time.Second // requests that wait for a silent node fail after 30 s
 )
 
 const settingHeartbeat = "cluster.heartbeat"
@@ -65,6 +67,13 @@ var settings = []setting{
 		s.Heartbeat, _ = time.ParseDuration(text)
 		if s.Heartbeat < minHeartbeat || s.Heartbeat > maxHeartbeat {
 			return fmt.Errorf("want a duration from %v to %v", minHeartbeat, maxHeartbeat)
+		}
+		return nil
+	}},
+	{"cluster.node_timeout", func(s catalog.Settings) string { return cmp.Or(s.NodeTimeout, catalog.DefaultNodeTimeout).String() }, func(s *catalog.Settings, text string) error {
+		s.NodeTimeout, _ = time.ParseDuration(text)
+		if s.NodeTimeout < minNodeTimeout || s.NodeTimeout > maxNodeTimeout {
+			return fmt.Errorf("want a duration from %v to %v", minNodeTimeout, maxNodeTimeout)
 		}
 		return nil
 	}},

@@ -25,11 +25,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// Defaults of Config.
-const (
-	DefaultLease = time.Second
-	DefaultGrace = 10 * time.Second
-)
+// DefaultLease is the default of Config.Lease.
+const DefaultLease = time.Second
 
 // LeaseFor returns the lease duration for a Raft heartbeat timeout.
 func LeaseFor(heartbeat time.Duration) time.Duration { return max(DefaultLease, 2*heartbeat) }
@@ -39,9 +36,11 @@ type Config struct {
 	Catalog *metasvc.Catalog
 	Router  *rpc.Router
 	Node    string // this node's Raft ID
-	// Lease is the duration of a lease, and Grace the time from when a node becomes unavailable
-	// to the end of its process. Zero selects the default.
-	Lease, Grace time.Duration
+	// Lease is the duration of a lease. Zero selects the default.
+	Lease time.Duration
+	// PortClosed reports whether a majority finds the cluster port of a node closed. It must return
+	// when ctx ends. It may be nil.
+	PortClosed func(ctx context.Context, node string) bool
 	// OnEnded is called after the cluster has ended this node's process and the node has
 	// registered as id, before it gets a lease again. It may be nil.
 	OnEnded func(id kernel.ProcessID)
@@ -68,6 +67,13 @@ func (cfg *Config) longestLease() time.Duration { return max(cfg.Lease, cfg.clus
 // a split vote takes two more.
 func (cfg *Config) outage() time.Duration { return max(5*time.Second, 3*cfg.Lease) }
 
+// nodeTimeout returns how long a process may be silent before it is ended. A long heartbeat
+// extends it, so that it still exceeds an election.
+func (cfg *Config) nodeTimeout() time.Duration {
+	settings, _ := cfg.Catalog.State().Settings()
+	return max(cmp.Or(settings.NodeTimeout, catalog.DefaultNodeTimeout), 5*cfg.longestLease())
+}
+
 // Client is a node's access to the controller. It also runs the controller while the node
 // leads the catalog. It is safe for concurrent use.
 type Client struct {
@@ -89,7 +95,7 @@ type Client struct {
 
 // New returns a Client that registers the process and keeps its lease in the background.
 func New(cfg Config) *Client {
-	cfg.Lease, cfg.Grace = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Grace, DefaultGrace)
+	cfg.Lease = cmp.Or(cfg.Lease, DefaultLease)
 	c := &Client{cfg: cfg, remote: controllerpb.NewControllerClient(cfg.Router.At(kernel.Location{}))}
 	c.lease.init(&c.cfg)
 	c.stopService = spawn(c.serve)

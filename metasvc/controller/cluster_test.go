@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,14 +46,15 @@ type linkFault struct {
 
 type testNode struct {
 	*Client
-	cluster   *testCluster
-	id        string
-	catalog   *metasvc.Catalog
-	router    *rpc.Router
-	transport *raft.InmemTransport
-	noCalls   atomic.Bool   // calls from and to the node fail
-	endedAs   atomic.Uint32 // last argument of OnEnded
-	ownLease  time.Duration // Config.Lease of the next start
+	cluster    *testCluster
+	id         string
+	catalog    *metasvc.Catalog
+	router     *rpc.Router
+	transport  *raft.InmemTransport
+	noCalls    atomic.Bool   // calls from and to the node fail
+	portClosed atomic.Bool   // the answer of Config.PortClosed
+	endedAs    atomic.Uint32 // last argument of OnEnded
+	ownLease   time.Duration // Config.Lease of the next start
 
 	onNextApply atomic.Pointer[func(*catalog.State)]
 }
@@ -108,6 +110,9 @@ func (n *testNode) openCatalog(servers []raftgroup.Server) {
 func (n *testNode) start() {
 	n.Client = New(Config{
 		Catalog: n.catalog, Router: n.router, Node: n.id, Lease: n.ownLease, Logger: zerolog.Nop(),
+		PortClosed: func(_ context.Context, id string) bool {
+			return slices.ContainsFunc(n.cluster.nodes, func(peer *testNode) bool { return peer.id == id && peer.portClosed.Load() })
+		},
 		OnEnded: func(id kernel.ProcessID) { n.endedAs.Store(uint32(id)) },
 	})
 }

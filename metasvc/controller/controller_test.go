@@ -302,8 +302,8 @@ func TestLostProcessIsEnded(t *testing.T) {
 		n.isolate()
 		start := time.Now()
 		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(old) })
-		if took := time.Since(start); took < 14*time.Second || took > 16*time.Second {
-			t.Errorf("the process was ended after %v, want 15s", took)
+		if took := time.Since(start); took < 9*time.Second || took > 11*time.Second {
+			t.Errorf("the process was ended after %v, want 10s", took)
 		}
 		n.rejoin()
 		c.await("the node has a lease again", n.HasLease)
@@ -312,6 +312,58 @@ func TestLostProcessIsEnded(t *testing.T) {
 		}
 		if len(contexts) != 2 || contexts[0].Err() == nil || contexts[1].Err() != nil {
 			t.Errorf("OnProcess got %v, want an ended and a running context", contexts)
+		}
+	})
+}
+
+func TestProcessWithClosedPortIsEndedEarly(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		n, id := others[0], others[0].Process()
+		n.portClosed.Store(true)
+		c.pass(time.Minute)
+		if leader.State().LeaseLost(id) {
+			t.Fatal("a process that renews has lost its lease because its port is closed")
+		}
+		n.isolate()
+		start := time.Now()
+		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(id) })
+		if took := time.Since(start); took > 2*DefaultLease || n.HasLease() {
+			t.Errorf("the process was ended after %v with HasLease = %v, want at most two leases and false", took, n.HasLease())
+		}
+	})
+}
+
+func TestNodeTimeoutIsASetting(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		if _, err := leader.Do(t.Context(), catalog.PutSettings{Settings: catalog.Settings{NodeTimeout: 20 * time.Second}}); err != nil {
+			t.Fatal(err)
+		}
+		id := others[0].Process()
+		others[0].isolate()
+		start := time.Now()
+		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(id) })
+		if took := time.Since(start); took < 19*time.Second || took > 21*time.Second {
+			t.Errorf("the process was ended after %v, want 20s", took)
+		}
+	})
+}
+
+func TestTimeWithoutQuorumIsNotSilence(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		for _, n := range c.nodes {
+			n.isolate()
+		}
+		c.pass(time.Minute)
+		for _, n := range c.nodes {
+			n.rejoin()
+		}
+		for _, n := range c.nodes {
+			c.await(n.id+" has a lease again", n.HasLease)
+			if n.endedAs.Load() != 0 {
+				t.Errorf("the process of %s was ended", n.id)
+			}
 		}
 	})
 }

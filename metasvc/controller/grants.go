@@ -17,7 +17,7 @@ const leasesUntilFence = 2
 // end. It cannot know who holds a lease, because a majority can grant one too.
 type grants struct {
 	cfg  *Config
-	wake chan struct{} // a fenced process has renewed
+	wake chan struct{} // a fenced process has renewed, or a port was found closed
 
 	mu       sync.Mutex
 	all      map[kernel.ProcessID]*grant
@@ -35,10 +35,13 @@ type commit struct {
 
 // grant is the controller's record of a process.
 type grant struct {
+	node     string
 	local    bool      // the controller's own process, which is always up to date
 	renewed  time.Time // the last renewal, or when this controller first saw the process
+	heard    time.Time // like renewed, but also for a renewal that does not count
 	fenced   time.Time // when this controller first saw the fence; zero without one
 	returned bool      // it has renewed since it was fenced
+	closed   bool      // a majority has found its port closed since the last renewal
 	applied  uint64
 	due      uint64 // revision that the process must apply before the next renewal counts
 }
@@ -69,7 +72,7 @@ func (g *grants) track() (revision uint64, now time.Time) {
 	state.Processes(func(id kernel.ProcessID, node string) {
 		p := g.all[id]
 		if p == nil {
-			p = &grant{local: node == g.cfg.Node, renewed: now}
+			p = &grant{node: node, local: node == g.cfg.Node, renewed: now, heard: now}
 			g.all[id] = p
 		}
 		switch {
@@ -120,6 +123,8 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 	if p == nil {
 		return
 	}
+	p.closed = false
+	p.heard = now
 	p.applied = max(p.applied, req.Applied)
 	// A process whose replica is stuck must be fenced, or it would delay all changes.
 	if p.applied >= p.due {
@@ -216,10 +221,10 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 			ops = append(ops, catalog.FenceProcess{ID: id})
 		case p.local:
 		case !fenced:
-			if !pending(p.renewed, leasesUntilFence*g.cfg.longestLease()) {
+			if p.closed || !pending(p.renewed, leasesUntilFence*g.cfg.longestLease()) {
 				ops = append(ops, catalog.FenceProcess{ID: id, Fenced: true})
 			}
-		case !pending(p.fenced, g.cfg.longestLease()) && !pending(p.renewed, g.cfg.outage()+g.cfg.Grace):
+		case !pending(p.fenced, g.cfg.longestLease()) && (p.closed || !pending(p.renewed, g.cfg.nodeTimeout())):
 			ops = append(ops, catalog.EndProcess{ID: id})
 		}
 	}

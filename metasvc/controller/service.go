@@ -29,6 +29,7 @@ func runService(ctx context.Context, cfg *Config, term uint64) {
 	cfg.Router.Register(ctx, kernel.Location{}, &controllerpb.Controller_ServiceDesc, s)
 	var wg sync.WaitGroup
 	wg.Go(s.announceCommits)
+	wg.Go(func() { s.grants.detectCrashes(ctx) })
 	s.grants.run(ctx, s.changeProcess)
 	wg.Wait()
 }

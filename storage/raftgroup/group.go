@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -37,6 +38,7 @@ type Group struct {
 	collector collector
 	verifier  verifier
 	lease     *Lease
+	resume    resumeGuard
 	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
 
 	notify   chan bool             // from the library: leadership won or lost
@@ -69,6 +71,7 @@ func Open(cfg Config) (*Group, error) {
 	}
 	g.leadership.Store(&Leadership{})
 	g.lease = NewLease(&cfg)
+	g.resume.heartbeat = cfg.Timing.Heartbeat
 	g.store.now, g.store.last = g.lease.now, g.LastIndex
 	g.store.floor, _ = cfg.Group.GetUint64([]byte(keyFloor)) // 0 if absent
 	c := NewestCheckpoint(cfg.Checkpoints)
@@ -142,6 +145,7 @@ func (g *Group) transport() (raft.Transport, error) {
 		closeTransport(t)
 		return nil, err
 	}
+	w.pre = guardedPreVote{w.pre, &g.resume}
 	sent := newCatchUpTransport(w, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
@@ -199,6 +203,7 @@ func (g *Group) supervise() {
 				g.follow()
 			}
 		case <-disk.C:
+			g.resume.tick(time.Now(), g.leadership.Load().Leader)
 			g.checkDiskStall()
 			again = again && g.lead()
 		case <-g.observed:

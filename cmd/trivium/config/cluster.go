@@ -26,6 +26,7 @@ type Cluster struct {
 	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"16" about:"number of Raft groups that store messages; 0 means one per node, up to 16; groups are added but never removed; cluster-wide"`
 	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group; cluster-wide"`
 	ReplaceAfter      time.Duration `key:"replace_after" default:"5m" min:"1s" about:"time after which the replicas of an unreachable node are moved to other nodes, if there are any; cluster-wide"`
+	NodeTimeout       time.Duration `key:"node_timeout" default:"10s" min:"5s" max:"20s" about:"time after which a silent node loses its exclusive queues, unacknowledged deliveries and connections; cluster-wide"`
 }
 
 // joinListen is the default of cluster.listen when cluster.join is set.

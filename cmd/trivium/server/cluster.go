@@ -16,7 +16,7 @@ func (n *process) cluster(loaded *config.Loaded) node.Cluster {
 	return node.Cluster{
 		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.advertisedListeners(), Heartbeat: c.Heartbeat,
 		Rejoin: c.Rejoin == "auto", MultiNode: loaded.MultiNode(), Zone: n.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
-		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter,
+		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, NodeTimeout: c.NodeTimeout,
 	}
 }
 

@@ -51,6 +51,7 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 
 	m := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
 	m.req.Held = nil
+	holder := len(req.Held) > 0 && m.isHolder()
 	replaced, err := m.enterAndLog(to)
 	for _, old := range replaced {
 		old.End(errFenced)
@@ -59,7 +60,11 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	if err != nil {
 		return nil, err
 	}
-	m.reclaim(req.Held, to)
+	if err := l.logHolder(m); err != nil {
+		m.Abandon()
+		return nil, err
+	}
+	m.reclaim(req.Held, holder, to)
 	return m, nil
 }
 
@@ -109,6 +114,12 @@ func (g *shareGroup) add(m *consumer) {
 		g.consumers = make(map[*consumer]struct{})
 	}
 	g.consumers[m] = struct{}{}
+	if id := m.process(); id != 0 {
+		if g.processes == nil {
+			g.processes = make(map[kernel.ProcessID]int)
+		}
+		g.processes[id]++
+	}
 	if session := m.req.Options.Session; session != "" {
 		if g.sessions == nil {
 			g.sessions = make(map[string]map[*consumer]struct{})
@@ -128,6 +139,14 @@ func (g *shareGroup) add(m *consumer) {
 // remove reverses add, except for the consumer count. Leader.mu is held.
 func (g *shareGroup) remove(m *consumer) {
 	delete(g.consumers, m)
+	if id := m.process(); g.processes[id] > 1 {
+		g.processes[id]--
+	} else if id != 0 {
+		delete(g.processes, id)
+		if len(m.l.holders(g)) > 1 { // the only holder stays, so that its next consumer needs no commit
+			m.l.updateHolders(g)
+		}
+	}
 	session := m.req.Options.Session
 	delete(g.sessions[session], m)
 	if len(g.sessions[session]) == 0 {

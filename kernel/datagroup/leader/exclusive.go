@@ -42,7 +42,7 @@ func (l *Leader) lastConsumer(g *shareGroup) uint64 {
 }
 
 // admit protects exclusive use across a leader change. A new consumer that could conflict with
-// one that is about to rejoin waits for the end of the claim period. An exclusive consumer may
+// one that is about to rejoin waits for the share group's holders. An exclusive consumer may
 // rejoin only if no other one can have received records in between.
 func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRequest) error {
 	o := &req.Options
@@ -54,16 +54,16 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 	switch {
 	case req.Rejoin == datagroup.FirstJoin:
 		if hadExclusive || o.Exclusive && g.created <= l.inherited {
-			return l.await(ctx, l.claimsEnded, "consumers to rejoin")
+			return l.awaitHolders(ctx, g)
 		}
 	case !o.Exclusive:
-		if hadExclusive && !l.ClaimPeriodOver() { // the exclusive consumer joined while this one was cut off
+		if hadExclusive && l.awaitsHolders(g) { // the exclusive consumer joined while this one was cut off
 			return errExclusiveUse(g)
 		}
 	case last != consumerID(req): // it was replaced, possibly under another leader
 		return errLateExclusive
 	case req.Rejoin == datagroup.SameLeader:
-	case l.ClaimPeriodOver():
+	case !l.awaitsHolders(g):
 		return errLateExclusive
 	}
 	return nil

@@ -16,6 +16,7 @@ func (f *fixture) stallCommits() {
 	f.t.Helper()
 	fs := vfstest.NewFault(f.fs)
 	f.fs = fs
+	f.stalled = true
 	f.failOver(f.revision())
 	f.sync()
 	ended := f.t.Context().Done()

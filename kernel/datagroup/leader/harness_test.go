@@ -39,6 +39,7 @@ type fixture struct {
 	ahead    atomic.Int64  // of the clock
 	lapsed   atomic.Bool   // the leader has no lease
 	rejoined chan struct{} // see beginClaims
+	stalled  bool          // nothing commits, so consumers get no process that would have to be logged
 	alone    bool          // the group has no other replicas
 
 	// awaitNode returns when another process has answered a new leader. If it is nil, all answer at once.
@@ -421,6 +422,9 @@ func (q queue) tryJoin(req datagroup.JoinRequest) (datagroup.Consumer, *inbox, e
 	req.Topic = q.topic.ID
 	req.Group = q.name
 	req.Revision = q.f.revision()
+	if req.Connection == 0 && !q.f.stalled {
+		req.Connection = connectionOf(otherProcess)
+	}
 	in := &inbox{}
 	m, err := q.f.leader.Join(soon(q.f.t), &req, in)
 	return m, in, err

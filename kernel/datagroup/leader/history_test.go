@@ -17,8 +17,8 @@ import (
 )
 
 // TestClaimPeriodHistories replaces the leader while consumers on other nodes hold records, a queue
-// or the active role. The nodes then answer or lose their leases in random order. A consumer whose
-// node answers must keep what it had, and one that comes late must not get it back.
+// or the active role. The processes then answer or end in random order, some after a fence. A consumer
+// whose process answers must keep what it had, and one that comes late must not get it back.
 func TestClaimPeriodHistories(t *testing.T) {
 	seeds.Each(t, 6, func(t *testing.T, rng *rand.Rand) {
 		h := newHistory(t, rng)
@@ -40,6 +40,7 @@ type history struct {
 	plain, limited, exclusive, singleActive queue
 
 	members []*member
+	late    []*member // whose process has ended in this claim period
 	joins   int
 	active  string // tag of the single active consumer, or empty
 	records map[recordName]*recordState
@@ -137,7 +138,7 @@ func (h *history) join(q queue) {
 		m.options.Pull = true
 	}
 	var err error
-	m.Consumer, _, err = q.tryJoin(datagroup.JoinRequest{Options: m.options})
+	m.Consumer, _, err = q.tryJoin(datagroup.JoinRequest{Options: m.options, Connection: connectionOf(m.node)})
 	if m.options.Exclusive && len(h.membersOf(q)) > 0 {
 		if kernel.CodeOf(err) != kernel.CodeAccessRefused {
 			h.violation("Join of a second exclusive consumer = %v, want it refused", err)
@@ -210,7 +211,7 @@ func (h *history) replaceLeader() map[kernel.ProcessID]chan struct{} {
 	answers := map[kernel.ProcessID]chan struct{}{}
 	for id := otherProcess; id < otherProcess+otherNodes; id++ {
 		answers[id] = make(chan struct{})
-		h.apply(catalog.FenceProcess{ID: id, Fenced: false})
+		h.apply(catalog.Process{ID: id, Node: fmt.Sprint("node ", id)})
 	}
 	asked := make(chan struct{}, otherNodes)
 	h.awaitNode = func(ctx context.Context, id kernel.ProcessID) {
@@ -238,16 +239,24 @@ func (h *history) claimPeriod() (ended bool) {
 	answers := h.replaceLeader()
 	nodes := slices.Sorted(maps.Keys(answers))
 	h.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	var late []*member
+	h.late = nil
+	for _, node := range nodes {
+		if h.rng.IntN(2) == 0 {
+			h.apply(catalog.FenceProcess{ID: node, Fenced: true})
+		}
+	}
 	for _, node := range nodes {
 		h.checkReserved()
 		if h.rng.IntN(12) == 0 {
+			for _, m := range h.late {
+				h.remove(m)
+			}
 			return false
 		}
 		members := slices.DeleteFunc(slices.Clone(h.members), func(m *member) bool { return m.node != node })
 		if h.rng.IntN(3) == 0 {
-			late = append(late, members...)
-			h.apply(catalog.FenceProcess{ID: node, Fenced: true})
+			h.late = append(h.late, members...)
+			h.apply(catalog.EndProcess{ID: node})
 			continue
 		}
 		for _, m := range members {
@@ -258,8 +267,8 @@ func (h *history) claimPeriod() (ended bool) {
 	}
 	until(h.t, "the claim period ends", h.leader.ClaimPeriodOver)
 
-	kept := slices.ContainsFunc(h.members, func(m *member) bool { return m.options.Tag == h.active && !slices.Contains(late, m) })
-	for _, m := range late {
+	kept := slices.ContainsFunc(h.members, h.keepsRole)
+	for _, m := range h.late {
 		h.claimLate(m)
 	}
 	if got := h.activeTag(); kept && got != h.active || got == "" && len(h.membersOf(h.singleActive)) > 0 {
@@ -277,19 +286,23 @@ func (h *history) claimPeriod() (ended bool) {
 	return true
 }
 
+func (h *history) lives(m *member) bool { return !slices.Contains(h.late, m) }
+
+func (h *history) keepsRole(m *member) bool { return m.options.Tag == h.active && h.lives(m) }
+
 // checkReserved acts as other clients do while a node's answer is outstanding.
 func (h *history) checkReserved() {
 	if h.leader.ClaimPeriodOver() {
-		h.violation("the claim period ended before a node with a lease had answered")
+		h.violation("the claim period ended before a running process had answered")
 	}
-	if got := h.activeTag(); got != "" && got != h.active {
+	if got := h.activeTag(); got != "" && got != h.active && slices.ContainsFunc(h.members, h.keepsRole) {
 		h.violation("%q became active during the claim period, want %q or none", got, h.active)
 	}
 	if h.rng.IntN(4) == 0 {
 		h.limited.publish("x")
 		h.count(h.limited)
 	}
-	if q := h.exclusive; len(h.membersOf(q)) > 0 {
+	if q := h.exclusive; slices.ContainsFunc(h.membersOf(q), h.lives) {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel() // a join that would wait fails at once
 		req := &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name}
@@ -301,7 +314,7 @@ func (h *history) checkReserved() {
 }
 
 func (h *history) rejoin(m *member) (lost []kernel.RecordID, err error) {
-	req := datagroup.JoinRequest{Options: m.options, Rejoin: datagroup.NewLeader, Held: m.held}
+	req := datagroup.JoinRequest{Options: m.options, Connection: connectionOf(m.node), Rejoin: datagroup.NewLeader, Held: m.held}
 	req.Options.WasActive = m.options.Tag == h.active
 	var in *inbox
 	m.Consumer, in, err = m.q.tryJoin(req)
@@ -341,5 +354,5 @@ func TestMutants(t *testing.T) {
 	slow.Skip(t)
 	run := mutants.Run{Test: "TestClaimPeriodHistories", Env: []string{"TRIVIUM_HISTORIES=30"}, Finding: "violation: .*"}
 	mutants.Check(t, run, "nodes-not-awaited", "exclusive-not-reserved", "exclusive-rejoins", "active-not-reserved",
-		"limits-before-claims", "claim-counts-delivery", "claims-end-at-stop")
+		"limits-before-claims", "claim-counts-delivery", "claims-end-at-stop", "fence-ends-claims")
 }

@@ -134,6 +134,10 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	if g.active+g.joining > 0 {
 		return at, 0
 	}
+	if l.awaited.ids.Load() != nil && l.awaitsHolders(g) { // its consumers are on a silent node
+		g.lastUse = l.host.cfg.Now()
+		g.rejoinBy = later(g.rejoinBy, g.lastUse.Add(retryWait))
+	}
 	consider := func(t time.Time, reason Reason) {
 		if why == 0 || t.Before(at) {
 			at, why = t, reason

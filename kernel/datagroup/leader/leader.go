@@ -33,6 +33,7 @@ type Leader struct {
 	rejoinBy  time.Time
 
 	claimsEnded chan struct{} // closed when the claim period is over
+	awaited     awaitedProcesses
 
 	inboxes Inboxes // nil in an in-memory group; constant once the leader serves
 
@@ -113,8 +114,8 @@ func (l *Leader) Alone() bool { return l.alone.Load() }
 // noteReplicas ends Alone for the term when the catalog assigns a second replica, which is before that
 // one can vote.
 func (l *Leader) noteReplicas(state *catalog.State) {
-	if g, ok := state.DataGroup(l.location.Group); ok && len(g.Replicas) > 1 {
-		l.alone.Store(false)
+	if g, ok := state.DataGroup(l.location.Group); ok && len(g.Replicas) > 1 && l.alone.Swap(false) {
+		go l.logAllHolders()
 	}
 }
 

@@ -8,13 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
-// maxClaimPeriod ends a claim period that waits for a node which neither answers nor loses its
-// lease, for example because the catalog has no quorum. It is shorter than rpc.Timeout so that
-// the requests that wait still succeed.
-const maxClaimPeriod = 20 * time.Second
+// maxClaimPeriod ends a claim period that waits for a process which neither answers nor ends, for
+// example because the catalog has no quorum. It is shorter than rpc.Timeout so that the requests
+// that wait still succeed.
+const maxClaimPeriod = 28 * time.Second
 
-// collectClaims runs the claim period: it waits until each node has rejoined its consumers or has
-// lost its lease.
+// collectClaims runs the claim period: it waits until each process has rejoined its consumers or
+// has ended.
 func (l *Leader) collectClaims() {
 	if l.location.Process == 0 {
 		ctx, cancel := context.WithTimeout(l.ctx, maxClaimPeriod)
@@ -29,6 +29,7 @@ func (l *Leader) collectClaims() {
 	}
 	l.store.EndClaims(l.term)
 	close(l.claimsEnded)
+	l.awaited.changed.Broadcast()
 }
 
 // awaitNodes asks every process that may have consumers. If ctx ends first, it returns the nodes
@@ -37,13 +38,9 @@ func (l *Leader) awaitNodes(ctx context.Context) (missing []string) {
 	h := l.host
 	answers := make(chan kernel.ProcessID)
 	answered := make(map[kernel.ProcessID]bool) // false while the answer is outstanding
-	await := func(id kernel.ProcessID, node string) {
-		done, asked := answered[id]
-		if !done {
-			missing = append(missing, node)
-		}
-		if asked {
-			return
+	hasAnswered := func(id kernel.ProcessID) bool {
+		if done, asked := answered[id]; asked {
+			return done
 		}
 		answered[id] = false
 		go func() {
@@ -53,21 +50,31 @@ func (l *Leader) awaitNodes(ctx context.Context) (missing []string) {
 			case <-ctx.Done():
 			}
 		}()
+		return false
 	}
 	for {
 		h.mu.Lock()
 		advanced := h.advanced
 		h.mu.Unlock()
 		missing = nil
-		await(0, "this node")
+		if !hasAnswered(0) {
+			missing = append(missing, "this node")
+		}
+		var awaited []kernel.ProcessID
+		silent := true
 		state := h.cfg.View.State()
 		state.Processes(func(id kernel.ProcessID, node string) {
-			if !state.LeaseLost(id) && !h.isLocal(id) {
-				await(id, node)
+			if !h.isLocal(id) && !hasAnswered(id) {
+				missing = append(missing, node)
+				awaited = append(awaited, id)
+				silent = silent && state.ProcessFenced(id)
 			}
 		})
 		if len(missing) == 0 || ctx.Err() != nil {
 			return missing
+		}
+		if answered[0] {
+			l.narrowClaims(awaited, silent)
 		}
 		select {
 		case id := <-answers:
@@ -99,21 +106,32 @@ func (l *Leader) ClaimPeriodOver() bool {
 }
 
 // reclaim gives a consumer that rejoins the records that it holds, and tells it which it has lost.
-func (m *consumer) reclaim(held []kernel.RecordID, to kernel.Receiver) {
+// holder is the result of isHolder before the join.
+func (m *consumer) reclaim(held []kernel.RecordID, holder bool, to kernel.Receiver) {
 	if len(held) == 0 {
 		return
 	}
-	take := m.Reclaim
-	if m.req.Rejoin == datagroup.SameLeader { // they were requeued when the consumer was abandoned
-		take = m.Reacquire
-	}
-	var lost []kernel.RecordID
-	for i, ok := range take(held) {
-		if !ok {
-			lost = append(lost, held[i])
+	lost := held
+	switch {
+	case m.req.Rejoin == datagroup.SameLeader: // they were requeued when the consumer was abandoned
+		lost = except(held, m.Reacquire(held))
+	case holder:
+		lost = except(held, m.Reclaim(held))
+		if len(lost) > 0 && m.l.awaits(m.process()) { // nobody else has had them, so its own acks have settled them
+			lost = except(lost, m.Settled(lost))
 		}
 	}
-	if holder, ok := to.(kernel.Holder); ok && len(lost) > 0 {
-		holder.Lost(lost)
+	if to, ok := to.(kernel.Holder); ok && len(lost) > 0 {
+		to.Lost(lost)
 	}
+}
+
+// except returns the records whose entry in omit is false.
+func except(records []kernel.RecordID, omit []bool) (rest []kernel.RecordID) {
+	for i, r := range records {
+		if !omit[i] {
+			rest = append(rest, r)
+		}
+	}
+	return rest
 }

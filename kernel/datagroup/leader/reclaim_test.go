@@ -16,6 +16,8 @@ const (
 	otherNodes   = 3
 )
 
+func connectionOf(id kernel.ProcessID) kernel.ConnectionID { return kernel.ConnectionID(id) << 32 }
+
 // beginClaims replaces the leader with one that waits for otherProcess.
 func (f *fixture) beginClaims() {
 	f.t.Helper()
@@ -60,16 +62,100 @@ func (f *fixture) inFlight(name string, arguments ...kernel.Argument) queue {
 	return q
 }
 
-func TestClaimsEndWhenANodeLosesItsLease(t *testing.T) {
+// fence fences otherProcess, and returns once the store knows. It must be the only awaited process.
+func (f *fixture) fence() {
+	f.t.Helper()
+	until(f.t, "only one process is awaited", func() bool { return f.leader.awaited.ids.Load() != nil })
+	before := f.leader.awaited.ids.Load()
+	f.apply(catalog.FenceProcess{ID: otherProcess, Fenced: true})
+	until(f.t, "the leader knows the fence", func() bool { return f.leader.awaited.ids.Load() != before })
+}
+
+// consumeAt is consume for a client of a process.
+func (q queue) consumeAt(id kernel.ProcessID, opt kernel.ConsumerOptions) (datagroup.Consumer, *inbox) {
+	q.f.t.Helper()
+	m, in, err := q.tryJoin(datagroup.JoinRequest{Options: opt, Connection: connectionOf(id)})
+	must(q.f.t, err)
+	m.Credit(1000)
+	return m, in
+}
+
+func TestClaimsOfTheOnlyHolderKeepTheOrderUntilItEnds(t *testing.T) {
 	f := newFixture(t)
 	q := f.inFlight("q")
 	f.beginClaims()
 	q.publish("c")
 	_, in := q.consume(kernel.ConsumerOptions{})
 	q.rejoin(kernel.ConsumerOptions{Priority: -1}, 0)
+	f.fence()
 	q.wantReady(2)
-	f.apply(catalog.FenceProcess{ID: otherProcess, Fenced: true})
+	f.apply(catalog.EndProcess{ID: otherProcess})
 	in.want(t, "b", "c")
+}
+
+func TestSilentHolderKeepsItsRecordsWhileOthersGetNewOnes(t *testing.T) {
+	for _, queueType := range []kernel.QueueType{kernel.Classic, kernel.Quorum} {
+		f := newFixture(t)
+		q := f.declare("q", kernel.Queue{Type: queueType})
+		_, silent := q.consume(kernel.ConsumerOptions{})
+		q.publish("a")
+		q.publish("b")
+		silent.want(t, "a", "b")
+		f.beginClaims()
+		f.fence()
+		_, in := q.consumeAt(otherProcess+1, kernel.ConsumerOptions{Priority: 1})
+		q.publish("c")
+		in.want(t, "c")
+		if lost := q.rejoin(kernel.ConsumerOptions{}, 0).lost; len(lost) > 0 {
+			t.Errorf("lost = %v, want none", lost)
+		}
+		f.endClaims()
+		in.want(t, "c", "b")
+	}
+}
+
+func TestClaimsWaitOnlyForHolders(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	left, _ := q.consume(kernel.ConsumerOptions{Priority: -1})
+	_, in := q.consumeAt(otherProcess+1, kernel.ConsumerOptions{})
+	q.publish("a")
+	in.want(t, "a")
+	left.Leave()
+	until(t, "the process without consumers is no holder", func() bool {
+		info, _ := f.store.ShareGroupByName(q.topic.ID, q.name)
+		return len(info.Holders) == 1
+	})
+	f.beginClaims()
+	_, in = q.consumeAt(otherProcess+2, kernel.ConsumerOptions{Exclusive: true})
+	in.want(t, "a")
+}
+
+func TestClaimsOfAProcessThatIsNoHolderAreRefused(t *testing.T) {
+	f := newFixture(t)
+	q := f.inFlight("q")
+	f.beginClaims()
+	_, in, err := q.tryJoin(datagroup.JoinRequest{Connection: connectionOf(otherProcess + 1), Rejoin: datagroup.NewLeader, Held: []kernel.RecordID{{}}})
+	must(t, err)
+	if len(in.lost) != 1 {
+		t.Errorf("lost = %v, want the record", in.lost)
+	}
+	if lost := q.rejoin(kernel.ConsumerOptions{}, 0, 1).lost; len(lost) > 0 {
+		t.Errorf("the holder has lost %v, want none", lost)
+	}
+}
+
+func TestClaimOfARecordThatTheHolderHasSettledIsNoLoss(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	m, in := q.consume(kernel.ConsumerOptions{})
+	q.publish("a")
+	in.want(t, "a")
+	must(t, m.Commit(soon(t), []kernel.Ack{{Outcome: kernel.Accept}}))
+	f.beginClaims()
+	if lost := q.rejoin(kernel.ConsumerOptions{}, 0).lost; len(lost) > 0 {
+		t.Errorf("lost = %v, want none", lost)
+	}
 }
 
 func TestClaimsDelayOnlyQueuesWithUnclaimedRecords(t *testing.T) {
@@ -111,6 +197,7 @@ func TestClaimsSurviveALeaderThatStopsDuringThePeriod(t *testing.T) {
 func TestClaimsKeepTheActiveConsumer(t *testing.T) {
 	f := newFixture(t)
 	q := f.declare("q", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-single-active-consumer", Value: true}}})
+	q.consume(kernel.ConsumerOptions{})
 	q.publish("a")
 	f.beginClaims()
 	f.store.EndClaims(f.leader.term - 1)

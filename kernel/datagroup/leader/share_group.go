@@ -32,11 +32,13 @@ type shareGroup struct {
 	// Leader.mu guards the rest.
 	consumers map[*consumer]struct{}
 	sessions  map[string]map[*consumer]struct{} // consumers by ConsumerOptions.Session
+	processes map[kernel.ProcessID]int          // number of consumers by consumer.process, except 0
 	readers   map[*replayReader]struct{}
 	active    int // consumers that neither pull nor have stopped
 	idleState
 
 	entering sync.RWMutex // see enterAndLog; taken before Leader.mu
+	logging  sync.RWMutex // held while the holders are logged; taken after entering
 }
 
 func noQueue(addr kernel.ShareGroupAddress) error {

@@ -84,6 +84,7 @@ func newReplica(cfg Config) *Replica {
 	})
 	for _, s := range rep.shards {
 		s.isFenced = rep.fsm.IsFenced
+		s.shareGroupInfo = rep.fsm.ShareGroupInfo
 	}
 	rep.out.failed = rep.fail
 	rep.out.onCompleted = func(proposals []*proposal) {

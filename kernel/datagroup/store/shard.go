@@ -27,7 +27,8 @@ const (
 // events; the rest exists only on the leader. One goroutine steps it and calls all
 // receivers.
 type shard struct {
-	isFenced func(session string, epoch uint64) bool // see fsm.Machine.IsFenced
+	isFenced       func(session string, epoch uint64) bool   // see fsm.Machine.IsFenced
+	shareGroupInfo func(ShareGroupID) (ShareGroupInfo, bool) // see fsm.Machine.ShareGroupInfo
 
 	index   int
 	clock   clock
@@ -587,6 +588,7 @@ func (s *shard) activate(sh *shareGroup) {
 	}
 	s.reacquireBound(sh)
 	s.claims.add(sh)
+	s.reviewClaims(sh)
 }
 
 // stepDown drops all in-flight state and ends all consumers.
@@ -596,7 +598,9 @@ func (s *shard) stepDown(reason error) {
 	}
 	s.term = 0
 	s.lapsed, s.paused = false, false
-	s.claims.close()
+	for _, sh := range s.claims.close() {
+		sh.stopWaiting()
+	}
 	s.section = s.section[:0]
 	s.urgent = false
 	s.cuts = s.cuts[:0]

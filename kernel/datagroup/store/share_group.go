@@ -59,6 +59,7 @@ type shareGroup struct {
 	blocked        bool                                   // later records wait for them
 	remote         remoteWait                             // they are in the object store
 	withheld       bool                                   // see claimPeriod
+	reserver       sharegroup.ConsumerID                  // holds the unclaimed records, or 0; see claimPeriod
 	gone           bool
 	stat           shareStat
 }

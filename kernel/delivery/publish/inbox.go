@@ -49,6 +49,9 @@ func cloneNames(names []kernel.InboxName) []kernel.InboxName {
 	return names
 }
 
+// checkTime is how long a leader may take to answer askInboxes.
+const checkTime = 5 * time.Second
+
 // askInboxes reports whether a subscription in one of the inboxes matches their names. It returns
 // CodeUnavailable if a leader did not answer in time and no other one has such a subscription.
 func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {

@@ -1,12 +1,9 @@
 package publish
 
 import (
-	"context"
 	"slices"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
@@ -158,14 +155,9 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 	return nil
 }
 
-// checkTime is how long a leader may take to answer checkCapacity.
-const checkTime = 5 * time.Second
-
 // checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it
 // first waits for the earlier publishes, which a remote leader may not have seen yet.
 func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) error {
-	ctx, cancel := context.WithTimeout(p.s.ctx, checkTime)
-	defer cancel()
 	if settle {
 		if err := p.Settle(p.s.ctx); err != nil {
 			return err
@@ -175,10 +167,8 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 	for _, part := range t.set.Partitions {
 		req.Partitions = append(req.Partitions, &datagrouppb.TopicPartition{Topic: part.Topic[:], Index: part.Index})
 	}
-	ctx, stop := p.s.cfg.Groups.UntilDropped(ctx, t.location, t.set)
-	defer stop()
-	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(ctx, req)
-	if kernel.CodeOf(err) == kernel.CodeDropped || context.Cause(ctx) == datagroup.ErrDropped { // the queues end with their process or owner
+	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(p.s.ctx, req)
+	if kernel.CodeOf(err) == kernel.CodeDropped { // the queues have ended with their process
 		return nil
 	}
 	return err

@@ -114,7 +114,8 @@ func (f *Feeder) Drained() bool {
 	return len(f.sent) == 0
 }
 
-// Drain waits until all messages for other nodes have been delivered or discarded, or ctx ends.
+// Drain waits until all messages for other nodes have been delivered or their streams are broken,
+// or until ctx ends.
 func (f *Feeder) Drain(ctx context.Context) error {
 	for _, b := range f.sent {
 		if err := b.link.awaitBatch(ctx, b.number); err != nil {

@@ -19,8 +19,8 @@ const (
 	linkBytes       = 16 << 20
 	batchBytes      = 256 << 10
 	messageOverhead = 128
-	// ackTimeout breaks a link that makes no progress. It exceeds stallBudget, for which the
-	// other node may wait for its subscribers.
+	// ackTimeout breaks a stream that makes no progress, which ends the wait of its publishers. It
+	// exceeds stallBudget, for which the other node may wait for its subscribers.
 	ackTimeout = 4 * time.Second
 	// A broken link reconnects after redialMin, doubling up to redialMax.
 	redialMin = 10 * time.Millisecond
@@ -28,8 +28,8 @@ const (
 )
 
 // link sends this node's publishes to the subscribers of another process, and keeps that
-// process's filters in the routing tables. The filters stay while the stream is broken, so that
-// the messages they miss are counted and reported.
+// process's filters in the routing tables. While the stream is broken, the filters stay and the
+// messages are kept for the next one, until the process ends or the link is full.
 type link struct {
 	s       *Service
 	owner   kernel.ProcessID // this node's process; the next one starts new links
@@ -41,13 +41,14 @@ type link struct {
 
 	mu       sync.Mutex
 	up       bool     // the stream works
+	closed   bool     // no further stream is opened
 	version  uint64   // of the latest Update
 	fetched  bool     // the routing tables have the filters of an Update
 	routed   uint64   // the version of that Update
 	overdue  bool     // a wait for filters has timed out since then
 	queue    []*batch // unacknowledged, oldest first
 	finished uint64   // batches that have left queue; they are numbered from 1
-	sent     int      // batches of queue that were sent
+	sent     int      // batches of queue that were sent on the current stream
 	bytes    int
 	lost     map[uint64]struct{} // filters that missed a reliable message and were not told yet
 	watchdog *time.Timer         // ends the stream; runs while queue is not empty
@@ -97,6 +98,7 @@ func (l *link) run(ctx context.Context, self string) {
 	for id := range l.filters {
 		l.dropFilter(id)
 	}
+	l.close()
 }
 
 // serve runs one stream until it fails.
@@ -105,12 +107,17 @@ func (l *link) serve(ctx context.Context, self string) error {
 	defer cancel()
 	l.mu.Lock()
 	l.watchdog = time.AfterFunc(ackTimeout, cancel)
-	l.tail().Node = self
+	if len(l.queue) == 0 {
+		l.tail() // asks for an Update
+	}
 	l.mu.Unlock()
 
 	g, ctx := errgroup.WithContext(ctx)
 	stream, err := transientpb.NewTransientClient(l.s.cfg.Router.At(kernel.Location{Process: l.process})).Feed(ctx)
 	if err != nil {
+		return err
+	}
+	if err := stream.Send(&transientpb.Batch{Node: self, Process: uint32(l.owner)}); err != nil {
 		return err
 	}
 	versions := make(chan uint64, 1)
@@ -125,7 +132,7 @@ func (l *link) tail() *batch {
 	if len(l.queue) == 0 {
 		l.watchdog.Reset(ackTimeout)
 	}
-	if n := len(l.queue); n == l.sent || l.queue[n-1].bytes >= batchBytes {
+	if n := len(l.queue); n == 0 || l.queue[n-1].Number != 0 || l.queue[n-1].bytes >= batchBytes {
 		l.queue = append(l.queue, &batch{})
 		kernel.Signal(l.wake)
 	}
@@ -134,7 +141,7 @@ func (l *link) tail() *batch {
 
 // send queues a message. If the link is full, a reliable message waits until stop is closed;
 // any other is discarded. The receipt, which may be nil, is held until the message has been
-// delivered or discarded. send returns the number of the message's batch, or 0 if it has none.
+// delivered or the stream breaks. send returns the number of the message's batch, or 0 if it has none.
 func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan struct{}) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,7 +155,7 @@ func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan
 		}
 		l.mu.Lock()
 	}
-	if !l.up || l.bytes >= linkBytes {
+	if l.closed || l.bytes >= linkBytes {
 		l.discard(m, n)
 		return 0
 	}
@@ -156,18 +163,18 @@ func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan
 	b, size := l.tail(), messageOverhead+len(m.Name)+len(m.Record)+8*len(m.Filters)
 	b.Messages, b.notes = append(b.Messages, m), append(b.notes, n)
 	b.bytes, l.bytes = b.bytes+size, l.bytes+size
-	if n.reliable && receipt != nil {
+	if n.reliable && receipt != nil && l.up {
 		receipt.Hold()
 		b.receipts = append(b.receipts, receipt)
 	}
 	return l.finished + uint64(len(l.queue))
 }
 
-// hasFinished reports whether a batch has been delivered or discarded.
+// hasFinished reports whether a batch has been delivered, or the stream is broken.
 func (l *link) hasFinished(number uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.finished >= number
+	return l.finished >= number || !l.up
 }
 
 // awaitBatch waits until hasFinished is true or ctx ends.
@@ -225,6 +232,10 @@ func (l *link) next() *batch {
 	}
 	b := l.queue[l.sent]
 	l.sent++
+	if b.Number != 0 { // it is sent again, and precedes the new losses
+		return b
+	}
+	b.Number = l.finished + uint64(l.sent)
 	for id := range l.lost {
 		b.Lost = append(b.Lost, id)
 	}
@@ -350,27 +361,36 @@ func (l *link) acknowledge(n int) {
 	l.release(done)
 }
 
-// reset discards the batches of a stream that has ended, and reports whether it had worked.
+// reset prepares the batches of a stream that has ended for the next one, and reports whether it had
+// worked. Their publishers stop waiting.
 func (l *link) reset() (wasUp bool) {
 	l.mu.Lock()
 	l.watchdog.Stop()
-	failed, wasUp := l.queue, l.up
+	wasUp = l.up
 	l.up = false
-	l.finished += uint64(len(failed))
-	l.queue = nil
 	l.sent = 0
-	l.bytes = 0
-	for _, b := range failed {
-		for _, id := range b.Lost {
-			l.lost[id] = struct{}{}
-		}
+	var receipts []Receipt
+	for _, b := range l.queue {
+		receipts = append(receipts, b.receipts...)
+		b.receipts = nil
+	}
+	l.mu.Unlock()
+	l.release([]*batch{{receipts: receipts}})
+	return wasUp
+}
+
+// close discards the messages that are left after the last reset.
+func (l *link) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	for _, b := range l.queue {
 		for i, m := range b.Messages {
 			l.discard(m, b.notes[i])
 		}
 	}
-	l.mu.Unlock()
-	l.release(failed)
-	return wasUp
+	l.queue = nil
+	l.bytes = 0
 }
 
 // release wakes the publishers that wait for batches which have left the queue.

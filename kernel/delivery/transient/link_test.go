@@ -47,24 +47,43 @@ func TestOneCopyPerNode(t *testing.T) {
 	}
 }
 
-func TestBrokenLinkReportsLossBeforeLaterMessages(t *testing.T) {
+func TestBrokenLinkKeepsMessagesUntilItCloses(t *testing.T) {
 	l, r := newTestLink(), &receipt{}
-	inFlight := &routing.Subscription{Link: l, Handle: 2, QoS: 1}
-	whileDown := &routing.Subscription{Link: l, Handle: 4, QoS: 1}
-	atMostOnce := &routing.Subscription{Link: l, Handle: 6}
-	feed(1, r, inFlight)
+	to := &routing.Subscription{Link: l, Handle: 2, QoS: 1}
+	feed(1, r, to)
 	l.next()
 	l.reset()
-	feed(1, r, whileDown)
-	feed(1, r, atMostOnce)
-	if n := l.s.cfg.Discards.Count(kernel.DiscardUnreachable); n != 3 || r.held != 0 {
-		t.Errorf("%d discards and %d holds, want 3 and 0", n, r.held)
+	feed(1, r, to)
+	if n := l.s.cfg.Discards.Count(kernel.DiscardUnreachable); n != 0 || r.held != 0 {
+		t.Errorf("%d discards and %d holds, want none", n, r.held)
 	}
+	for number := uint64(1); number <= 2; number++ {
+		if b := l.next(); b.Number != number || len(b.Messages) != 1 || len(b.Lost) != 0 {
+			t.Errorf("the next stream sends %v, want batch %d with one message", b, number)
+		}
+	}
+	l.reset()
+	l.close()
+	feed(1, r, to)
+	if n := l.s.cfg.Discards.Count(kernel.DiscardUnreachable); n != 3 {
+		t.Errorf("%d discards after the link has closed, want 3", n)
+	}
+}
+
+func TestFullBrokenLinkReportsLossBeforeLaterMessages(t *testing.T) {
+	l := newTestLink()
+	to := &routing.Subscription{Link: l, Handle: 2, QoS: 1}
+	feed(linkBytes, nil, to)
+	l.next()
+	l.reset()
+	feed(1, nil, &routing.Subscription{Link: l, Handle: 4, QoS: 1})
+	feed(1, nil, &routing.Subscription{Link: l, Handle: 6})
+	l.next()
+	l.acknowledge(1)
+	feed(1, nil, to)
 	for range 2 { // the report is repeated until it is acknowledged
-		l.up = true
-		feed(1, nil, inFlight)
-		if got := slices.Sorted(slices.Values(l.next().Lost)); !slices.Equal(got, []uint64{2, 4}) {
-			t.Errorf("the first batch reports losses for %v, want [2 4]", got)
+		if got := l.next().Lost; !slices.Equal(got, []uint64{4}) {
+			t.Errorf("the batch after the gap reports losses for %v, want [4]", got)
 		}
 		l.reset()
 	}

@@ -6,7 +6,7 @@
 // and acknowledgements back. A single node has no links.
 //
 // A subscriber that must get messages at least once never sees a gap: if one is lost to a full
-// buffer or a broken link, the subscriber is disconnected before it gets a later one.
+// buffer, its own or a link's, the subscriber is disconnected before it gets a later one.
 package transient
 
 import (
@@ -72,7 +72,7 @@ func New(cfg Config) *Service {
 	s.announcer.turn = make(chan struct{}, 1)
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
-		cfg.Router.Register(ctx, kernel.Location{Process: id}, &transientpb.Transient_ServiceDesc, server{s, ctx})
+		cfg.Router.Register(ctx, kernel.Location{Process: id}, &transientpb.Transient_ServiceDesc, server{s, ctx, make(map[string]*origin)})
 		s.wanted.Add(1)
 		kernel.Signal(s.wake)
 	})

@@ -3,6 +3,7 @@ package transient
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -14,6 +15,7 @@ import (
 
 // source is the receiving end of another node's link. Service.mu guards its fields.
 type source struct {
+	origin *origin // constant
 	cancel context.CancelFunc
 	wake   chan struct{} // an Update is due
 
@@ -22,6 +24,14 @@ type source struct {
 	unsent    map[*filter]bool
 	delivered uint32 // batches that are not acknowledged yet
 	synced    uint64 // see transientpb.Batch
+}
+
+// origin is what the streams of another process have delivered.
+type origin struct {
+	process uint32
+
+	mu     sync.Mutex // held during a delivery, because a replaced stream may still be in one
+	number uint64     // of the last batch
 }
 
 // announce tells the other nodes about a new, changed or unused filter. s.mu is held.
@@ -40,6 +50,17 @@ func (s *Service) announce(f *filter, created bool) {
 type server struct {
 	*Service
 	process context.Context
+	origins map[string]*origin // by node; Service.mu guards it
+}
+
+// origin returns the origin that the first batch of a stream names.
+func (s server) origin(first *transientpb.Batch) *origin {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o := s.origins[first.Node]; o == nil || o.process < first.Process {
+		s.origins[first.Node] = &origin{process: first.Process}
+	}
+	return s.origins[first.Node]
 }
 
 // Feed implements transientpb.TransientServer.
@@ -52,14 +73,22 @@ func (s server) Feed(stream transientpb.Transient_FeedServer) error {
 	defer cancel()
 	defer context.AfterFunc(s.process, cancel)()
 	defer context.AfterFunc(s.ctx, cancel)()
-	src := s.addSource(first.Node, cancel)
+	from := s.origin(first)
+	if from.process != first.Process { // it has ended
+		return rpc.ErrGone
+	}
+	src := s.addSource(first.Node, from, cancel)
 	defer s.removeSource(first.Node, src)
 
 	go func() { // Recv fails once Feed has returned
 		defer cancel()
 		feeder := NewFeeder(ctx.Done())
-		for b, err := first, error(nil); err == nil && s.receive(ctx, src, &feeder, b); {
-			b, err = stream.Recv()
+		for {
+			b, err := stream.Recv()
+			if err != nil || ctx.Err() != nil {
+				return
+			}
+			s.receive(src, &feeder, b)
 		}
 	}()
 	for {
@@ -75,13 +104,13 @@ func (s server) Feed(stream transientpb.Transient_FeedServer) error {
 }
 
 // addSource registers a node's stream in place of its previous one.
-func (s *Service) addSource(node string, cancel context.CancelFunc) *source {
+func (s *Service) addSource(node string, from *origin, cancel context.CancelFunc) *source {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if old := s.sources[node]; old != nil {
 		old.cancel()
 	}
-	src := &source{cancel: cancel, wake: make(chan struct{}, 1), unsent: make(map[*filter]bool, len(s.byID))}
+	src := &source{origin: from, cancel: cancel, wake: make(chan struct{}, 1), unsent: make(map[*filter]bool, len(s.byID))}
 	for _, f := range s.byID {
 		src.unsent[f] = true
 	}
@@ -123,8 +152,26 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 	return u
 }
 
-// receive delivers a batch to this node's subscribers. It reports false if the stream must end.
-func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *transientpb.Batch) bool {
+// receive delivers a batch, unless an earlier stream has, and acknowledges it.
+func (s *Service) receive(src *source, feeder *Feeder, b *transientpb.Batch) {
+	src.origin.mu.Lock()
+	if b.Number > src.origin.number {
+		src.origin.number = b.Number
+		s.deliverBatch(feeder, b)
+	}
+	src.origin.mu.Unlock()
+	s.mu.Lock()
+	src.delivered++
+	src.synced = max(src.synced, b.Synced)
+	s.mu.Unlock()
+	kernel.Signal(src.wake)
+	if b.Synced != 0 {
+		s.changed.Broadcast()
+	}
+}
+
+// deliverBatch passes a batch to this node's subscribers.
+func (s *Service) deliverBatch(feeder *Feeder, b *transientpb.Batch) {
 	for _, id := range b.Lost {
 		for _, sub := range s.subscribers(id) {
 			if sub.entry.QoS > 0 {
@@ -134,8 +181,9 @@ func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *t
 	}
 	for _, m := range b.Messages {
 		var encoded kernelpb.Record
-		if ctx.Err() != nil || proto.Unmarshal(m.Record, &encoded) != nil {
-			return false
+		if err := proto.Unmarshal(m.Record, &encoded); err != nil {
+			s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
+			continue
 		}
 		r := encoded.Kernel()
 		// Origin stays zero, because the publisher's connection is on another node.
@@ -153,13 +201,4 @@ func (s *Service) receive(ctx context.Context, src *source, feeder *Feeder, b *t
 		}
 		feeder.deliverChosen(&msg)
 	}
-	s.mu.Lock()
-	src.delivered++
-	src.synced = max(src.synced, b.Synced)
-	s.mu.Unlock()
-	kernel.Signal(src.wake)
-	if b.Synced != 0 {
-		s.changed.Broadcast()
-	}
-	return true
 }

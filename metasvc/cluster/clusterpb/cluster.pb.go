@@ -100,7 +100,6 @@ func (Operation_Kind) EnumDescriptor() ([]byte, []int) {
 type ProbeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Raft          string                 `protobuf:"bytes,1,opt,name=raft,proto3" json:"raft,omitempty"`
-	WaitMillis    uint32                 `protobuf:"varint,2,opt,name=wait_millis,json=waitMillis,proto3" json:"wait_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -142,16 +141,9 @@ func (x *ProbeRequest) GetRaft() string {
 	return ""
 }
 
-func (x *ProbeRequest) GetWaitMillis() uint32 {
-	if x != nil {
-		return x.WaitMillis
-	}
-	return 0
-}
-
 type ProbeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reached       bool                   `protobuf:"varint,1,opt,name=reached,proto3" json:"reached,omitempty"`
+	Closed        bool                   `protobuf:"varint,2,opt,name=closed,proto3" json:"closed,omitempty"` // the connection was refused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,9 +178,9 @@ func (*ProbeReply) Descriptor() ([]byte, []int) {
 	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *ProbeReply) GetReached() bool {
+func (x *ProbeReply) GetClosed() bool {
 	if x != nil {
-		return x.Reached
+		return x.Closed
 	}
 	return false
 }
@@ -1354,14 +1346,12 @@ var File_metasvc_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"C\n" +
+	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\"\n" +
 	"\fProbeRequest\x12\x12\n" +
-	"\x04raft\x18\x01 \x01(\tR\x04raft\x12\x1f\n" +
-	"\vwait_millis\x18\x02 \x01(\rR\n" +
-	"waitMillis\"&\n" +
+	"\x04raft\x18\x01 \x01(\tR\x04raft\"$\n" +
 	"\n" +
-	"ProbeReply\x12\x18\n" +
-	"\areached\x18\x01 \x01(\bR\areached\"\xda\t\n" +
+	"ProbeReply\x12\x16\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xda\t\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1502,9 +1492,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04Join\x12\x1c.trivium.cluster.JoinRequest\x1a\x1a.trivium.cluster.JoinReply\x12?\n" +
 	"\aOperate\x12\x1a.trivium.cluster.Operation\x1a\x18.trivium.cluster.Outcome\x12D\n" +
 	"\aSegment\x12\x1f.trivium.cluster.SegmentRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12B\n" +
-	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x012\xb9\x01\n" +
-	"\x04Peer\x124\n" +
-	"\x04Ping\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.kernel.Empty\x12C\n" +
+	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x012\x83\x01\n" +
+	"\x04Peer\x12C\n" +
 	"\x05Probe\x12\x1d.trivium.cluster.ProbeRequest\x1a\x1b.trivium.cluster.ProbeReply\x126\n" +
 	"\x06Status\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.cluster.InfoB9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
 
@@ -1569,19 +1558,17 @@ var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	11, // 17: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
 	13, // 18: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
 	14, // 19: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
-	23, // 20: trivium.cluster.Peer.Ping:input_type -> trivium.kernel.Empty
-	1,  // 21: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
-	23, // 22: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
-	7,  // 23: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
-	10, // 24: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
-	12, // 25: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
-	15, // 26: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
-	15, // 27: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
-	23, // 28: trivium.cluster.Peer.Ping:output_type -> trivium.kernel.Empty
-	2,  // 29: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
-	3,  // 30: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
-	23, // [23:31] is the sub-list for method output_type
-	15, // [15:23] is the sub-list for method input_type
+	1,  // 20: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
+	23, // 21: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
+	7,  // 22: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
+	10, // 23: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
+	12, // 24: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
+	15, // 25: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
+	15, // 26: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
+	2,  // 27: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
+	3,  // 28: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
+	22, // [22:29] is the sub-list for method output_type
+	15, // [15:22] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name

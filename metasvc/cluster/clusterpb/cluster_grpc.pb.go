@@ -295,7 +295,6 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Peer_Ping_FullMethodName   = "/trivium.cluster.Peer/Ping"
 	Peer_Probe_FullMethodName  = "/trivium.cluster.Peer/Probe"
 	Peer_Status_FullMethodName = "/trivium.cluster.Peer/Status"
 )
@@ -306,9 +305,7 @@ const (
 //
 // Peer is served on the connections between brokers, so its calls are relayed around a cut link.
 type PeerClient interface {
-	// Ping shows that the node runs.
-	Ping(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*kernelpb.Empty, error)
-	// Probe pings another member.
+	// Probe connects to another member's cluster port.
 	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error)
 	// Status returns the node's status. Unlike a heartbeat, it is no evidence of a direct link.
 	Status(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*Info, error)
@@ -320,16 +317,6 @@ type peerClient struct {
 
 func NewPeerClient(cc grpc.ClientConnInterface) PeerClient {
 	return &peerClient{cc}
-}
-
-func (c *peerClient) Ping(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(kernelpb.Empty)
-	err := c.cc.Invoke(ctx, Peer_Ping_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 func (c *peerClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error) {
@@ -358,9 +345,7 @@ func (c *peerClient) Status(ctx context.Context, in *kernelpb.Empty, opts ...grp
 //
 // Peer is served on the connections between brokers, so its calls are relayed around a cut link.
 type PeerServer interface {
-	// Ping shows that the node runs.
-	Ping(context.Context, *kernelpb.Empty) (*kernelpb.Empty, error)
-	// Probe pings another member.
+	// Probe connects to another member's cluster port.
 	Probe(context.Context, *ProbeRequest) (*ProbeReply, error)
 	// Status returns the node's status. Unlike a heartbeat, it is no evidence of a direct link.
 	Status(context.Context, *kernelpb.Empty) (*Info, error)
@@ -373,9 +358,6 @@ type PeerServer interface {
 // pointer dereference when methods are called.
 type UnimplementedPeerServer struct{}
 
-func (UnimplementedPeerServer) Ping(context.Context, *kernelpb.Empty) (*kernelpb.Empty, error) {
-	return nil, status.Error(codes.Unimplemented, "method Ping not implemented")
-}
 func (UnimplementedPeerServer) Probe(context.Context, *ProbeRequest) (*ProbeReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
 }
@@ -400,24 +382,6 @@ func RegisterPeerServer(s grpc.ServiceRegistrar, srv PeerServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Peer_ServiceDesc, srv)
-}
-
-func _Peer_Ping_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(kernelpb.Empty)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(PeerServer).Ping(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Peer_Ping_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PeerServer).Ping(ctx, req.(*kernelpb.Empty))
-	}
-	return interceptor(ctx, in, info, handler)
 }
 
 func _Peer_Probe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -463,10 +427,6 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "trivium.cluster.Peer",
 	HandlerType: (*PeerServer)(nil),
 	Methods: []grpc.MethodDesc{
-		{
-			MethodName: "Ping",
-			Handler:    _Peer_Ping_Handler,
-		},
 		{
 			MethodName: "Probe",
 			Handler:    _Peer_Probe_Handler,

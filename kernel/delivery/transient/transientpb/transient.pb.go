@@ -26,8 +26,13 @@ const (
 // Batch is sent by the publishing node. It may be empty, which asks for an Update.
 type Batch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The caller's Raft ID, in the first batch only.
-	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The caller's Raft ID and process, in the first batch of a stream. That batch has nothing else,
+	// and is not counted in Update.delivered.
+	Node    string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Process uint32 `protobuf:"varint,5,opt,name=process,proto3" json:"process,omitempty"`
+	// Counts the process's batches from 1. Those that were not acknowledged are sent again on the
+	// next stream, and the callee skips the ones that it has delivered.
+	Number uint64 `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
 	// Filters that missed a message which had to be delivered at least once.
 	Lost     []uint64   `protobuf:"varint,2,rep,packed,name=lost,proto3" json:"lost,omitempty"`
 	Messages []*Message `protobuf:"bytes,3,rep,name=messages,proto3" json:"messages,omitempty"`
@@ -73,6 +78,20 @@ func (x *Batch) GetNode() string {
 		return x.Node
 	}
 	return ""
+}
+
+func (x *Batch) GetProcess() uint32 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
+func (x *Batch) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
 }
 
 func (x *Batch) GetLost() []uint64 {
@@ -330,9 +349,11 @@ var File_kernel_delivery_transient_transientpb_transient_proto protoreflect.File
 
 const file_kernel_delivery_transient_transientpb_transient_proto_rawDesc = "" +
 	"\n" +
-	"5kernel/delivery/transient/transientpb/transient.proto\x12\x11trivium.transient\"\x7f\n" +
+	"5kernel/delivery/transient/transientpb/transient.proto\x12\x11trivium.transient\"\xb1\x01\n" +
 	"\x05Batch\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
+	"\aprocess\x18\x05 \x01(\rR\aprocess\x12\x16\n" +
+	"\x06number\x18\x06 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04lost\x18\x02 \x03(\x04R\x04lost\x126\n" +
 	"\bmessages\x18\x03 \x03(\v2\x1a.trivium.transient.MessageR\bmessages\x12\x16\n" +
 	"\x06synced\x18\x04 \x01(\x04R\x06synced\"i\n" +

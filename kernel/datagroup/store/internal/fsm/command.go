@@ -110,6 +110,19 @@ func MarkCommand(id ShareGroupID, mark Mark, ends []PartitionEnd) []byte {
 	return encodeCommand(cmdMark, c)
 }
 
+// HoldersCommand replaces a share group's Holders.
+func HoldersCommand(id ShareGroupID, holders []kernel.ProcessID) []byte {
+	return encodeCommand(cmdMark, &storepb.Mark{ShareGroup: uint64(id), Holders: &storepb.Mark_Holders{Processes: convertIDs[uint32](holders)}})
+}
+
+// convertIDs converts process IDs to or from their stored form.
+func convertIDs[To, From ~uint32](ids []From) (converted []To) {
+	for _, id := range ids {
+		converted = append(converted, To(id))
+	}
+	return converted
+}
+
 // LastConsumerCommand replaces a share group's LastConsumer. consumer must not be 0.
 func LastConsumerCommand(id ShareGroupID, consumer uint64) []byte {
 	return encodeCommand(cmdMark, &storepb.Mark{ShareGroup: uint64(id), LastConsumer: consumer})

@@ -82,6 +82,7 @@ func TestSettingsSurviveCommandAndCheckpoint(t *testing.T) {
 	}
 	mustApply(t, m, SetLimitsCommand(1, &quorum, 3))
 	mustApply(t, m, LastConsumerCommand(2, 7))
+	mustApply(t, m, HoldersCommand(2, []kernel.ProcessID{3, 4}))
 	mustApply(t, m, MarkCommand(2, 5, nil))
 	m.groups[1].ttlHistory = TTLHistory{{1, 7, kernel.Unlimited}, {1, 9, time.Second}}
 	tables := m.Snapshot().AppendTo(nil)

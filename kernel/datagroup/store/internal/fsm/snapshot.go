@@ -63,6 +63,7 @@ type groupSnapshot struct {
 	owner          bool
 	marks          Mark
 	lastConsumer   uint64
+	holders        []kernel.ProcessID
 }
 
 // spec returns the group's spec at snapshot time.
@@ -90,7 +91,7 @@ func (m *Machine) Snapshot() *Snapshot {
 			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking()})
 		}
 		for _, g := range t.groups {
-			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer})
+			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders})
 		}
 	}
 	f.tail = m.producers.AppendTo(f.tail)
@@ -195,6 +196,7 @@ func (w *rowWriter) writeShareGroup(g *groupSnapshot) {
 		Spec:           setShareGroupSpec(&w.shareGroupSpec, g.spec()),
 		Marks:          uint32(g.marks),
 		LastConsumer:   g.lastConsumer,
+		Holders:        convertIDs[uint32](g.holders),
 		LimitsRevision: g.limitsRevision,
 	}
 	for _, s := range g.ttlHistory {
@@ -354,6 +356,7 @@ func (m *Machine) decodeShareGroup(d *entry.Decoder, t *Topic) {
 	g := m.addGroup(t, ShareGroupID(row.Id), spec, row.Revision)
 	g.marks = Mark(row.Marks)
 	g.lastConsumer = row.LastConsumer
+	g.holders = convertIDs[kernel.ProcessID](row.Holders)
 	g.limited = row.LimitsRevision
 	if limits != nil {
 		g.spec.Limits = limits

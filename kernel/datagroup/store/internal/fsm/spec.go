@@ -56,7 +56,8 @@ type ShareGroupInfo struct {
 	Revision       uint64 // as given at its creation
 	LimitsRevision uint64 // as given with its latest limits
 	Marks          Mark
-	LastConsumer   uint64 // as last set; the caller defines its meaning
+	LastConsumer   uint64             // as last set; the caller defines its meaning
+	Holders        []kernel.ProcessID // the processes whose consumers may hold records; read-only
 	Spec           ShareGroupSpec
 }
 

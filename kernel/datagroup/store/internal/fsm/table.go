@@ -73,6 +73,7 @@ type ShareGroup struct {
 	boundCount int // records bound to sessions
 
 	lastConsumer uint64
+	holders      []kernel.ProcessID // replaced, never modified
 }
 
 // Address returns the group's address. The caller must not change it.
@@ -163,7 +164,7 @@ func (t *Topic) info() TopicInfo {
 
 // info describes the share group. The caller holds the table's lock.
 func (s *ShareGroup) info() ShareGroupInfo {
-	return ShareGroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, LastConsumer: s.lastConsumer, Spec: s.spec}
+	return ShareGroupInfo{ID: s.ID, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, LastConsumer: s.lastConsumer, Holders: s.holders, Spec: s.spec}
 }
 
 // part returns the topic's partition with the given index, or nil.

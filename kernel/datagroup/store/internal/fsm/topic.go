@@ -261,6 +261,9 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 		if c.LastConsumer != 0 {
 			g.lastConsumer = c.LastConsumer
 		}
+		if c.Holders != nil {
+			g.holders = convertIDs[kernel.ProcessID](c.Holders.Processes)
+		}
 		m.table.mu.Unlock()
 	}
 	return res

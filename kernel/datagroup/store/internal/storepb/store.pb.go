@@ -1006,6 +1006,7 @@ type Mark struct {
 	Marks         uint32                 `protobuf:"varint,2,opt,name=marks,proto3" json:"marks,omitempty"`
 	Ends          []*Mark_End            `protobuf:"bytes,3,rep,name=ends,proto3" json:"ends,omitempty"`
 	LastConsumer  uint64                 `protobuf:"fixed64,4,opt,name=last_consumer,json=lastConsumer,proto3" json:"last_consumer,omitempty"` // replaces ShareGroup.last_consumer, unless it is 0
+	Holders       *Mark_Holders          `protobuf:"bytes,5,opt,name=holders,proto3" json:"holders,omitempty"`                                 // replaces ShareGroup.holders, if it is present
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1066,6 +1067,13 @@ func (x *Mark) GetLastConsumer() uint64 {
 		return x.LastConsumer
 	}
 	return 0
+}
+
+func (x *Mark) GetHolders() *Mark_Holders {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
 }
 
 // Merge merges adjacent segments.
@@ -1722,6 +1730,7 @@ type ShareGroup struct {
 	LimitsRevision uint64                 `protobuf:"varint,5,opt,name=limits_revision,json=limitsRevision,proto3" json:"limits_revision,omitempty"`
 	TtlHistory     []*TTLSpan             `protobuf:"bytes,6,rep,name=ttl_history,json=ttlHistory,proto3" json:"ttl_history,omitempty"`
 	LastConsumer   uint64                 `protobuf:"fixed64,7,opt,name=last_consumer,json=lastConsumer,proto3" json:"last_consumer,omitempty"` // defined by the leader; 0 if none was recorded
+	Holders        []uint32               `protobuf:"varint,8,rep,packed,name=holders,proto3" json:"holders,omitempty"`                         // the processes whose consumers may hold records
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1803,6 +1812,13 @@ func (x *ShareGroup) GetLastConsumer() uint64 {
 		return x.LastConsumer
 	}
 	return 0
+}
+
+func (x *ShareGroup) GetHolders() []uint32 {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
 }
 
 // TTLSpan is an earlier message TTL. It covers a partition from the end of its previous span.
@@ -2086,6 +2102,50 @@ func (x *Mark_End) GetOffset() uint64 {
 	return 0
 }
 
+type Mark_Holders struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Processes     []uint32               `protobuf:"varint,1,rep,packed,name=processes,proto3" json:"processes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mark_Holders) Reset() {
+	*x = Mark_Holders{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mark_Holders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mark_Holders) ProtoMessage() {}
+
+func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mark_Holders.ProtoReflect.Descriptor instead.
+func (*Mark_Holders) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{12, 1}
+}
+
+func (x *Mark_Holders) GetProcesses() []uint32 {
+	if x != nil {
+		return x.Processes
+	}
+	return nil
+}
+
 // Loss is the unreadable part of a partition's run.
 type Merge_Loss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2098,7 +2158,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2170,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2217,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2229,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2301,16 +2361,19 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\vshare_group\x18\x01 \x01(\x04R\n" +
 	"shareGroup\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12-\n" +
-	"\x06limits\x18\x03 \x01(\v2\x15.trivium.store.LimitsR\x06limits\"\xcc\x01\n" +
+	"\x06limits\x18\x03 \x01(\v2\x15.trivium.store.LimitsR\x06limits\"\xac\x02\n" +
 	"\x04Mark\x12\x1f\n" +
 	"\vshare_group\x18\x01 \x01(\x04R\n" +
 	"shareGroup\x12\x14\n" +
 	"\x05marks\x18\x02 \x01(\rR\x05marks\x12+\n" +
 	"\x04ends\x18\x03 \x03(\v2\x17.trivium.store.Mark.EndR\x04ends\x12#\n" +
-	"\rlast_consumer\x18\x04 \x01(\x06R\flastConsumer\x1a;\n" +
+	"\rlast_consumer\x18\x04 \x01(\x06R\flastConsumer\x125\n" +
+	"\aholders\x18\x05 \x01(\v2\x1b.trivium.store.Mark.HoldersR\aholders\x1a;\n" +
 	"\x03End\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xaa\x01\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x1a'\n" +
+	"\aHolders\x12\x1c\n" +
+	"\tprocesses\x18\x01 \x03(\rR\tprocesses\"\xaa\x01\n" +
 	"\x05Merge\x12\x1a\n" +
 	"\bsegments\x18\x01 \x03(\x04R\bsegments\x121\n" +
 	"\x06losses\x18\x02 \x03(\v2\x19.trivium.store.Merge.LossR\x06losses\x1aR\n" +
@@ -2360,7 +2423,7 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x11PartitionTracking\x12 \n" +
 	"\vprioritized\x18\x01 \x01(\x04R\vprioritized\x12\x1a\n" +
 	"\bexpiring\x18\x02 \x01(\x04R\bexpiring\x12\x1a\n" +
-	"\barrivals\x18\x03 \x01(\fR\barrivals\"\x88\x02\n" +
+	"\barrivals\x18\x03 \x01(\fR\barrivals\"\xa2\x02\n" +
 	"\n" +
 	"ShareGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2370,7 +2433,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x0flimits_revision\x18\x05 \x01(\x04R\x0elimitsRevision\x127\n" +
 	"\vttl_history\x18\x06 \x03(\v2\x16.trivium.store.TTLSpanR\n" +
 	"ttlHistory\x12#\n" +
-	"\rlast_consumer\x18\a \x01(\x06R\flastConsumer\"K\n" +
+	"\rlast_consumer\x18\a \x01(\x06R\flastConsumer\x12\x18\n" +
+	"\aholders\x18\b \x03(\rR\aholders\"K\n" +
 	"\aTTLSpan\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x10\n" +
@@ -2401,7 +2465,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -2432,8 +2496,9 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Forwarded)(nil),              // 26: trivium.store.Forwarded
 	(*CreateShareGroup_Start)(nil), // 27: trivium.store.CreateShareGroup.Start
 	(*Mark_End)(nil),               // 28: trivium.store.Mark.End
-	(*Merge_Loss)(nil),             // 29: trivium.store.Merge.Loss
-	(*WriteMarkers_Target)(nil),    // 30: trivium.store.WriteMarkers.Target
+	(*Mark_Holders)(nil),           // 29: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 30: trivium.store.Merge.Loss
+	(*WriteMarkers_Target)(nil),    // 31: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -2445,17 +2510,18 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	27, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
 	28, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	29, // 9: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	3,  // 10: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	22, // 11: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
-	4,  // 12: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	24, // 13: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	30, // 14: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	29, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	30, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	3,  // 11: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
+	22, // 12: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	4,  // 13: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
+	24, // 14: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	31, // 15: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_store_internal_storepb_store_proto_init() }
@@ -2470,7 +2536,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,54 @@
+package datagroup
+
+import (
+	"sync/atomic"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+var process9 = kernel.Location{Process: 9}
+
+func TestAppendToSilentProcessIsDroppedWhenItEnds(t *testing.T) {
+	c := newCluster(t)
+	n := c.nodes[0]
+	var arrived atomic.Int32
+	c.leadWith(process9, 1, func(*Append, kernel.Completion, uint64) error {
+		arrived.Add(1)
+		return nil
+	})
+	var out outcomes
+	appendValue(t, n.Group(process9), 1, &out, 0)
+	eventually(t, "the append arrives", func() bool { return arrived.Load() > 0 })
+	if out.count() != 0 {
+		t.Fatal("the append was confirmed before the process had ended")
+	}
+	c.endProcess(9)
+	if err := out.await(t, 1)[0].Err; err != nil {
+		t.Errorf("outcome = %v, want success", err)
+	}
+	if got := n.cfg.Discards.Count(kernel.DiscardUnreachable); got != 1 {
+		t.Errorf("discarded = %d, want 1", got)
+	}
+}
+
+func TestAppendToProcessIsResentAfterABrokenStream(t *testing.T) {
+	c := newCluster(t)
+	n := c.nodes[0]
+	arrived := make(chan struct{})
+	var attempts atomic.Int32
+	c.leadWith(process9, 1, func(a *Append, done kernel.Completion, token uint64) error {
+		if attempts.Add(1) == 1 {
+			close(arrived)
+			return nil
+		}
+		return confirm(a, done, token)
+	})
+	var out outcomes
+	appendValue(t, n.Group(process9), 1, &out, 0)
+	<-arrived
+	n.breakStreams()
+	if err := out.await(t, 1)[0].Err; err != nil {
+		t.Errorf("outcome = %v, want success", err)
+	}
+}

@@ -1,0 +1,77 @@
+package controller
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+)
+
+// detectCrashes probes the ports of the processes that have stopped renewing, until ctx ends. A
+// process whose port is closed is fenced at once, and ended one lease later.
+func (g *grants) detectCrashes(ctx context.Context) {
+	if g.cfg.PortClosed == nil {
+		return
+	}
+	for ctx.Err() == nil {
+		changed := g.cfg.Catalog.Changed()
+		if g.hasRemote() {
+			g.probeWhileRemote(ctx)
+			continue
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// hasRemote reports whether another node has a process.
+func (g *grants) hasRemote() (found bool) {
+	g.cfg.Catalog.State().Processes(func(_ kernel.ProcessID, node string) { found = found || node != g.cfg.Node })
+	return found
+}
+
+func (g *grants) probeWhileRemote(ctx context.Context) {
+	tick := beat.NewTicker(g.cfg.Lease / probesPerLease)
+	defer tick.Stop()
+	for g.hasRemote() {
+		select {
+		case <-tick.C:
+			g.probeSilent(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// probesPerLease gives a multiple of the period of Raft's heartbeats, so both share a wakeup.
+const probesPerLease = 5
+
+// probeSilent probes each process that has not been heard for half a lease.
+func (g *grants) probeSilent(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, g.cfg.Lease)
+	defer cancel()
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.all {
+		if heard := p.heard; !p.local && !p.closed && time.Since(heard) >= g.cfg.Lease/2 {
+			probes.Go(func() { g.probe(ctx, p, heard) })
+		}
+	}
+}
+
+// probe notes a closed port, unless the process has been heard again meanwhile.
+func (g *grants) probe(ctx context.Context, p *grant, heard time.Time) {
+	if !g.cfg.PortClosed(ctx, p.node) {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	p.closed = p.heard.Equal(heard)
+	kernel.Signal(g.wake)
+}

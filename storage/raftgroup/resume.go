@@ -1,0 +1,67 @@
+package raftgroup
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+var errResuming = errors.New("the process was paused; the previous leader campaigns first")
+
+// resumeGuard keeps a follower from campaigning right after its process was paused. When all nodes
+// pause, the leader steps down and all election timers expire together, which splits the vote or
+// moves the leadership. With the guard, the previous leader wins one election.
+type resumeGuard struct {
+	heartbeat time.Duration
+
+	mu     sync.Mutex
+	ticked time.Time
+	led    bool      // at that tick
+	until  time.Time // end of the wait after the last pause
+}
+
+// tick must be called once per heartbeat timeout.
+func (r *resumeGuard) tick(now time.Time, leads bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.notePause(now)
+	r.ticked = now
+	r.led = leads
+}
+
+// notePause starts the wait if a tick is missing. A leader that has stepped down campaigns within two
+// heartbeat timeouts. The caller holds mu.
+func (r *resumeGuard) notePause(now time.Time) {
+	if r.ticked.IsZero() || now.Sub(r.ticked) < 2*r.heartbeat {
+		return
+	}
+	// A process that is paused again and again must still get its turn.
+	if !r.led && now.Sub(r.until) > 2*r.heartbeat {
+		r.until = now.Add(5 * r.heartbeat / 2)
+	}
+	r.ticked = time.Time{} // a tick that stays away counts once
+}
+
+// waits reports whether the node must not start an election now.
+func (r *resumeGuard) waits(now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.notePause(now)
+	return now.Before(r.until)
+}
+
+// guardedPreVote sends no pre-vote request while its guard waits.
+type guardedPreVote struct {
+	raft.WithPreVote
+	guard *resumeGuard
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (p guardedPreVote) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if p.guard.waits(time.Now()) {
+		return errResuming
+	}
+	return p.WithPreVote.RequestPreVote(id, addr, req, resp)
+}
