@@ -141,7 +141,7 @@ func (m *consumer) outdatedAt(l *link) bool {
 	if m.last == nil || m.last.epoch == l.epoch {
 		return false
 	}
-	return m.resume != nil || len(m.acks) > 0 || !m.ledger.empty()
+	return m.resume != nil || len(m.acks) > 0 || !m.ledger.empty() || m.calls != nil && m.calls.repeats > 0
 }
 
 // request returns the request with which the consumer joins at l. The caller holds op and mu.
@@ -154,7 +154,7 @@ func (m *consumer) request(l *link) JoinRequest {
 	if m.last.leader == l.leader {
 		req.Rejoin = SameLeader
 	}
-	req.Held = m.ledger.claims()
+	req.Held = m.ledger.claims(m.calls.repeatedBinds())
 	o := &req.Options
 	o.Since = m.since
 	if m.resume != nil {
@@ -233,7 +233,7 @@ func (a *attachment) detach() bool {
 	current := m.at == a
 	if current {
 		m.at = nil
-		m.failQoS2()
+		m.repeatQoS2()
 	}
 	m.mu.Unlock()
 	if !current {

@@ -105,18 +105,57 @@ func TestHolderKeepsItsRecords(t *testing.T) {
 	})
 }
 
-func TestPendingQoS2CallIsUnknown(t *testing.T) {
+func TestPendingQoS2CallIsRepeatedAtTheNextLeader(t *testing.T) {
+	for _, committed := range []bool{false, true} {
+		q := newCluster(t).newQueue(group1, 1)
+		q.fill(1, 1)
+		h := q.joinHolder(0)
+		h.Credit(1)
+		h.expect(0)
+		id := kernel.QoS2ID{PacketID: 1, Count: 1}
+		if committed {
+			h.BindQoS2(id, 0, 0)
+			if err := h.awaitOutcome(h.bound, 1); err != nil {
+				t.Fatal(err)
+			}
+			h.locked(func() { clear(h.bound) })
+		}
+		q.nodes[0].group(group1).remote.dropRequests()
+		h.BindQoS2(id, 0, 0)
+		q.fail(h.testConsumer)
+		q.moveTo(2)
+		if err := h.awaitOutcome(h.bound, 1); err != nil {
+			t.Errorf("committed = %v: Bound = %v, want success", committed, err)
+		}
+		h.locked(func() {
+			if len(h.lost) > 0 {
+				t.Errorf("committed = %v: lost = %v, want none", committed, h.lost)
+			}
+		})
+	}
+}
+
+func TestCommitContinuesAtTheNextLeader(t *testing.T) {
 	q := newCluster(t).newQueue(group1, 1)
 	q.fill(1, 1)
-	h := q.joinHolder(0)
-	h.Credit(1)
-	h.expect(0)
+	c := q.join(0, kernel.ConsumerOptions{})
+	c.Credit(1)
+	c.expect(0)
 	q.nodes[0].group(group1).remote.dropRequests()
-	h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
-	q.nodes[0].breakStreams()
-	if err := h.awaitOutcome(h.bound, 1); kernel.CodeOf(err) != kernel.CodeUnknown {
-		t.Errorf("Bound = %v, want CodeUnknown", err)
+	result := make(chan error, 1)
+	go func() { result <- c.Commit(t.Context(), []kernel.Ack{{}}) }()
+	eventually(t, "the commit has begun", func() bool {
+		m := c.Consumer.(*consumer)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return len(m.ledger.unconfirmed) > 0
+	})
+	q.fail(c)
+	q.moveTo(2)
+	if err := <-result; err != nil {
+		t.Errorf("Commit = %v, want success", err)
 	}
+	q.awaitCounts(0, 0)
 }
 
 // dropRequests loses everything that is sent from now on.

@@ -175,7 +175,8 @@ type Consumer interface {
 	Stop()
 	Leave()
 
-	// Outbound QoS 2. The outcomes go to the kernel.QoS2Receiver; none of these block.
+	// Outbound QoS 2. The outcomes go to the kernel.QoS2Receiver; none of these block. A bind or accept
+	// that loses its leader is repeated at the next one, so both are idempotent.
 	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
 	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)
 	RejectQoS2(id kernel.QoS2ID, partition int32, offset int64)

@@ -75,9 +75,12 @@ func (l *ledger) confirmed() {
 	}
 }
 
-// claims returns JoinRequest.Held.
-func (l *ledger) claims() []kernel.RecordID {
+// claims returns JoinRequest.Held, which includes more.
+func (l *ledger) claims(more []kernel.RecordID) []kernel.RecordID {
 	all := recordSet{words: maps.Clone(l.held.words)}
+	for _, r := range more {
+		all.add(r)
+	}
 	for _, a := range l.unconfirmed {
 		for offset := a.First; offset <= a.Last; offset++ {
 			all.add(kernel.RecordID{Partition: a.Partition, Offset: offset})

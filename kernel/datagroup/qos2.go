@@ -1,11 +1,18 @@
 package datagroup
 
 import (
+	"cmp"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 )
+
+// termEndWait is how long a consumer may stay with a leader that has failed to commit one of its
+// QoS 2 calls. The call is repeated if the term ends meanwhile, and otherwise fails.
+const termEndWait = 5 * time.Second
 
 var errQoS2Unknown = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: the leader of the data group has changed")
 
@@ -14,6 +21,12 @@ type qos2Call struct {
 	kind   datagrouppb.QoS2Call_Kind
 	id     kernel.QoS2ID
 	record kernel.RecordID
+}
+
+// pendingCall is a bind or an accept without an outcome.
+type pendingCall struct {
+	qos2Call
+	number uint64 // orders the calls of a consumer
 }
 
 // qos2Methods implements Consumer's QoS 2 methods with one function.
@@ -42,9 +55,12 @@ func (q qos2Methods) CompleteQoS2(id kernel.QoS2ID) {
 // qos2State tracks a consumer's QoS 2 calls. consumer.mu guards it.
 type qos2State struct {
 	queued []qos2Call // wait for a leader that is not paused
-	// pending holds the packet IDs that await Bound and Received from the current leader.
-	pending [datagrouppb.QoS2Call_ACCEPT + 1]map[uint16]struct{}
-	bound   int // binds without an accept or reject
+	// The first repeats calls of queued were passed to an earlier leader, which may have committed them.
+	repeats int
+	// pending holds the calls that await Bound and Received from the current leader, by packet ID.
+	pending [datagrouppb.QoS2Call_ACCEPT + 1]map[uint16]pendingCall
+	sent    uint64 // calls so far
+	bound   int    // binds without an accept or reject
 }
 
 // unfinished reports whether calls or outcomes may follow. q may be nil.
@@ -83,18 +99,56 @@ func (m *consumer) flushQoS2() {
 		}
 		if c.kind <= datagrouppb.QoS2Call_ACCEPT {
 			if q.pending[c.kind] == nil {
-				q.pending[c.kind] = make(map[uint16]struct{})
+				q.pending[c.kind] = make(map[uint16]pendingCall)
 			}
-			q.pending[c.kind][c.id.PacketID] = struct{}{}
+			q.sent++
+			q.pending[c.kind][c.id.PacketID] = pendingCall{c, q.sent}
 		}
 		if a != nil {
 			callQoS2(a.inner, c)
 		}
 	}
 	q.queued = q.queued[:0]
+	q.repeats = 0
 	if a == nil {
 		m.failQoS2()
 	}
+}
+
+// repeatQoS2 queues the pending calls for the next leader, which accepts a call that was committed
+// before. If the consumer does not join again, they fail. The caller holds mu.
+func (m *consumer) repeatQoS2() {
+	q := m.calls
+	if q == nil || m.left || m.reason != nil {
+		m.failQoS2()
+		return
+	}
+	var pending []pendingCall
+	for _, calls := range q.pending {
+		pending = slices.AppendSeq(pending, maps.Values(calls))
+		clear(calls)
+	}
+	slices.SortFunc(pending, func(a, b pendingCall) int { return cmp.Compare(a.number, b.number) })
+	calls := make([]qos2Call, len(pending), len(pending)+len(q.queued))
+	for i, c := range pending {
+		calls[i] = c.qos2Call
+	}
+	q.queued = append(calls, q.queued...)
+	q.repeats += len(pending)
+}
+
+// repeatedBinds returns the records that the consumer holds unless an earlier leader has committed
+// their binds. q may be nil.
+func (q *qos2State) repeatedBinds() (records []kernel.RecordID) {
+	if q == nil {
+		return nil
+	}
+	for _, c := range q.queued[:q.repeats] {
+		if c.kind == datagrouppb.QoS2Call_BIND {
+			records = append(records, c.record)
+		}
+	}
+	return records
 }
 
 // failQoS2 reports that the pending calls will get no outcome. The caller holds mu, and may be
@@ -119,9 +173,10 @@ func (m *consumer) failQoS2() {
 func (m *consumer) dropBinds(lost []kernel.RecordID) {
 	if q := m.calls; q != nil {
 		before := len(q.queued)
-		q.queued = slices.DeleteFunc(q.queued, func(c qos2Call) bool {
+		kept := slices.DeleteFunc(q.queued[q.repeats:], func(c qos2Call) bool {
 			return c.kind == datagrouppb.QoS2Call_BIND && slices.Contains(lost, c.record)
 		})
+		q.queued = q.queued[:q.repeats+len(kept)]
 		q.bound = max(q.bound-(before-len(q.queued)), 0)
 	}
 }
@@ -135,9 +190,18 @@ func (a *attachment) Received(ids []uint16, err error) {
 }
 
 func (a *attachment) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
+	if err != nil && kernel.Unserved(err) {
+		ids := slices.Clone(ids)
+		time.AfterFunc(termEndWait, func() { a.report(kind, ids, err) })
+		return
+	}
+	a.report(kind, ids, err)
+}
+
+func (a *attachment) report(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
 	m := a.consumer
 	m.mu.Lock()
-	current := m.at == a && m.calls != nil // otherwise the calls have failed already
+	current := m.at == a && m.calls != nil // otherwise the calls have failed or are repeated
 	if current {
 		for _, id := range ids {
 			delete(m.calls.pending[kind], id)

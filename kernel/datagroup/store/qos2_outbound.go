@@ -126,7 +126,8 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 		switch a.op {
 		case fsm.OpBind:
 			w := sh.window(a.partition)
-			if w == nil || sh.takeStale(m, a.partition, a.offset) || !sh.group.Pass(m.id, s.sessionHolder(sh, m.session), a.partition, a.offset) {
+			repeat := sh.bound[kernel.RecordID{Partition: a.partition, Offset: a.offset}] == m.session // after a leader change
+			if w == nil || sh.takeStale(m, a.partition, a.offset) || !repeat && !sh.group.Pass(m.id, s.sessionHolder(sh, m.session), a.partition, a.offset) {
 				m.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}

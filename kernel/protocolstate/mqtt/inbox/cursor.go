@@ -259,8 +259,11 @@ func (c *cursor) putFlow(f kernel.QoS2Delivery) {
 	c.flows[f.PacketID] = f
 }
 
-// bind gives a held delivery a packet ID, and reports false if it is not held.
+// bind gives a held delivery a packet ID, and reports false if it is not held. It is idempotent.
 func (c *cursor) bind(id kernel.QoS2ID, p position) bool {
+	if f, ok := c.flows[id.PacketID]; ok && f.QoS2ID == id && p == (position{f.Offset, f.Partition}) {
+		return true
+	}
 	d := c.find(p)
 	if d == nil || d.state != held {
 		return false
