@@ -78,10 +78,10 @@ func TestConnectionsShowTheirNode(t *testing.T) {
 	}
 }
 
-// A partitioned leader nacks in-flight publishes and disconnects publishers without
-// confirms. Other connections resume when the partition heals.
+// The clients of a leader that is cut off for less than the node timeout only wait. Their publishes
+// are stored once when the partition heals.
 func TestClientsOfLeaderCutOff(t *testing.T) {
-	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, DataGroups: 1})
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, DataGroups: 1, Args: []string{"--cluster-node-timeout", "20s"}})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	last, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
@@ -115,19 +115,15 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 			c.Net.Both(last.ID, n.ID, harness.Link{Cut: true})
 		}
 	}
-	unknown := publish(heard, "", "q")
+	held := publish(heard, "", "q")
 	publish(unheard, "", "q")
-	if confirmed(unknown) {
-		t.Error("a node that is cut off has confirmed")
-	}
-	if e := harness.Receive(t, unheard.closed); e == nil || e.Code != amqp.ConnectionForced || !strings.Contains(e.Reason, "may be lost") {
-		t.Errorf("closed with %v", e)
-	}
-	held := publish(heard, "", "q") // blocks until the node can reach a leader
 	next, err := c.NextLeader(last, recoveryTimeout)
 	harness.Must(t, err)
 	if !confirmed(publish(openAMQP(t, next, true), "", "q")) {
 		t.Error("not confirmed by the others")
+	}
+	if held.Acked() {
+		t.Error("a node that is cut off has confirmed")
 	}
 	c.Net.Heal()
 	if !confirmed(held) {
@@ -139,7 +135,11 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 	if q, err := idle.ch.QueueDeclarePassive(mine.Name, false, false, true, false, nil); err != nil || q.Messages < 1 {
 		t.Errorf("exclusive queue has %d messages, %v; want at least 1", q.Messages, err)
 	}
-	for _, conn := range []*connection{heard, idle} {
+	harness.Wait(t, recoveryTimeout, "the queue has each of the 4 messages once", func() bool {
+		q, err := idle.ch.QueueDeclarePassive("q", true, false, false, false, nil)
+		return err == nil && q.Messages == 4
+	})
+	for _, conn := range []*connection{heard, unheard, idle} {
 		if conn.conn.IsClosed() {
 			t.Error("a connection was closed")
 		}

@@ -70,6 +70,7 @@ func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
 	for n := range count {
 		id := string([]byte{1, byte(n)})
 		message := rawText(topic) + id + strconv.Itoa(n)
+		harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
 		_, err := io.WriteString(conn, rawPacket(0x34, message))
 		harness.Must(t, err)
 		wantRaw(t, conn, rawPacket(0x50, id))
