@@ -55,15 +55,14 @@ func batchAppends(targets []target, batch []byte, id kernel.DedupID) []Append {
 	return list
 }
 
-// Pacing says how a run of appends waits for the in-flight budget of its data groups.
+// Pacing says how a run of appends waits for the in-flight budget of its data groups. The zero
+// value does not wait, because the caller has.
 type Pacing uint8
 
 // The ways to pace appends.
 const (
-	// noWait does not wait, because the caller has.
-	noWait Pacing = iota
 	// Eager waits only for in-memory groups, which commit faster than they can move a backlog to disk.
-	Eager
+	Eager Pacing = iota + 1
 	// InOrder waits for every group. Once one cannot take an append for now, the rest fail with its
 	// error, so that they do not overtake the retry.
 	InOrder
