@@ -43,6 +43,9 @@ const (
 	QuotaStoredBytes = "max-stored-bytes"
 )
 
+// QuotaMemory limits the bytes of memory that a tenant holds on each node.
+const QuotaMemory = "max-memory"
+
 // The quotas that tenants and users may have, and those that may be a default for each user.
 var (
 	TenantQuotas   = []string{QuotaMessageRate, QuotaByteRate, QuotaStoredBytes, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions}

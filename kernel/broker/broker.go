@@ -104,6 +104,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: metacache.New(cfg.Authenticators...),
 		started: make(chan struct{}), failed: make(chan struct{}), catalogChanged: make(chan struct{}, 1),
 	}
+	b.View.Accounts().SetLimit(cfg.Limits.MemoryBytes)
 	b.clients.init(b.log)
 	discards := kernel.NewDiscards(b.log)
 	b.traffic = kernel.NewTraffic(discards)
@@ -123,7 +124,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Starting: cfg.Starting, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
-		Tier: cfg.Tier,
+		Tier: cfg.Tier, Accounts: b.View.Accounts(),
 		UpdateCatalog: func(ctx context.Context, change func(*controller.Tx) error) error {
 			_, err := b.Controller.Update(ctx, change)
 			return err

@@ -19,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -40,9 +41,11 @@ type Config struct {
 	Starting    func() bool
 	Cluster     Cluster
 	Limits      store.Limits
-	CacheBytes  int64            // memory for records not yet flushed to segments
-	MemoryBytes int64            // limit of the memory alarm; 0 disables it
-	Now         func() time.Time // nil means kernel.Now
+	CacheBytes  int64 // memory for records not yet flushed to segments
+	MemoryBytes int64 // limit of the memory alarm; 0 disables it
+	// Accounts holds the memory of the tenants. It may be nil.
+	Accounts *account.Ledger
+	Now      func() time.Time // nil means kernel.Now
 	// ObjectStore is the cluster's bucket; nil means none.
 	ObjectStore objectstore.Store
 	Tier        TierSettings // needs ObjectStore

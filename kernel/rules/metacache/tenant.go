@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -17,6 +18,7 @@ import (
 type Tenant struct {
 	view     *View
 	name     string
+	account  *account.Account
 	home     uint32
 	created  uint64
 	dropped  atomic.Bool
@@ -29,6 +31,9 @@ type Tenant struct {
 
 // Name returns the tenant's name.
 func (t *Tenant) Name() string { return t.name }
+
+// Account returns the memory that the tenant holds on this node.
+func (t *Tenant) Account() *account.Account { return t.account }
 
 // Table returns the current routing table.
 func (t *Tenant) Table() *routing.Table { return t.table.Load() }

@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -112,10 +113,15 @@ func (u *update) apply(op catalog.Op) {
 func (u *update) putTenant(name string) {
 	u.access = true
 	spec, ok := u.after.Tenant(name)
-	if !ok || u.tenants[name] != nil {
+	if !ok {
 		return
 	}
-	t := &Tenant{view: u.view, name: name, home: spec.Home, created: created(u.after, name)}
+	memory := u.view.accounts.Of(name)
+	memory.SetQuota(spec.Quotas)
+	if u.tenants[name] != nil {
+		return
+	}
+	t := &Tenant{view: u.view, name: name, account: memory, home: spec.Home, created: created(u.after, name)}
 	t.table.Store(routing.New(name))
 	t.routes.Store(&pmap.Map[*catalog.ShareGroup]{})
 	u.copyTenants()
@@ -134,6 +140,8 @@ func (u *update) dropTenant(name string) {
 	if t, ok := u.tenants[name]; ok {
 		*u.draft(name) = draft{table: routing.New(name)}
 		t.dropped.Store(true)
+		t.account.Add(account.Catalog, -t.account.Held(account.Catalog))
+		u.view.accounts.Forget(name)
 		u.access = true
 		u.copyTenants()
 		delete(u.tenants, name)

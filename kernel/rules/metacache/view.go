@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -21,6 +22,7 @@ type View struct {
 	revision  atomic.Uint64
 	directory atomic.Pointer[auth.Directory]
 	tenants   atomic.Pointer[map[string]*Tenant] // copy on write
+	accounts  *account.Ledger
 
 	mu       sync.Mutex // serializes Apply and guards watchers
 	watchers []*Watcher
@@ -32,7 +34,7 @@ type Watcher func(before, after *catalog.State, changes []catalog.Op)
 
 // New returns the view of an empty catalog. links are those of auth.NewDirectory.
 func New(links ...auth.Link) *View {
-	v, empty := &View{}, &catalog.State{}
+	v, empty := &View{accounts: account.NewLedger()}, &catalog.State{}
 	v.state.Store(empty)
 	v.directory.Store(auth.NewDirectory(empty, links...))
 	v.tenants.Store(&map[string]*Tenant{})
@@ -41,6 +43,9 @@ func New(links ...auth.Link) *View {
 
 // State returns the catalog. It is at least as recent as any table loaded before the call.
 func (v *View) State() *catalog.State { return v.state.Load() }
+
+// Accounts returns the memory accounts of the node. The view sets their quotas and charges the catalog.
+func (v *View) Accounts() *account.Ledger { return v.accounts }
 
 // Revision returns the latest catalog revision that all parts of the view show.
 func (v *View) Revision() uint64 { return v.revision.Load() }

@@ -1,0 +1,109 @@
+package account
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+const (
+	// capacityPercent is the part of the node's limit that may be in use before no account can grow.
+	// It is below the memory alarm.
+	capacityPercent = 64
+	// share is the most that an account may hold, as a multiple of the free memory.
+	share = 4
+	// reserveShare is the inverse of the part of a limit that a small tenant gets however large the
+	// heap is, and that any tenant gets for each kind that it needs to consume.
+	reserveShare = 64
+	// slowShare is the inverse of the least part of the limit that a slowed tenant holds.
+	slowShare = 16
+	// assumedLimit stands in for the limit of a node whose memory is unknown, in bytes.
+	assumedLimit = 16 << 30
+)
+
+// Ledger holds the accounts of a node. It is safe for concurrent use.
+type Ledger struct {
+	limit     atomic.Int64
+	total     atomic.Int64 // of all accounts
+	uncharged atomic.Int64 // the part of the heap that no account holds
+	refused   atomic.Pointer[Account]
+
+	mu       sync.Mutex
+	accounts map[string]*Account
+}
+
+// NewLedger returns a ledger for a node whose memory limit is not known yet.
+func NewLedger() *Ledger {
+	l := &Ledger{accounts: make(map[string]*Account)}
+	l.SetLimit(0)
+	return l
+}
+
+// SetLimit sets the node's memory limit in bytes; 0 means unknown.
+func (l *Ledger) SetLimit(limit int64) { l.limit.Store(cmp.Or(limit, assumedLimit)) }
+
+// SetHeap records the bytes that a garbage collection has just found in use.
+func (l *Ledger) SetHeap(live int64) { l.uncharged.Store(max(live-l.total.Load(), 0)) }
+
+func (l *Ledger) capacity() int64 { return l.limit.Load() / 100 * capacityPercent }
+func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveShare }
+func (l *Ledger) free() int64     { return l.capacity() - l.total.Load() - l.uncharged.Load() }
+
+// Of returns the account of a tenant, or nil if l is nil. Bytes must be released to the Account that
+// was charged, because the name of a deleted tenant may get a new one.
+func (l *Ledger) Of(tenant string) *Account {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.accounts[tenant]
+	if a == nil {
+		a = &Account{ledger: l, tenant: tenant}
+		a.quota.Store(kernel.Unlimited)
+		l.accounts[tenant] = a
+	}
+	return a
+}
+
+// Forget removes the account of a deleted tenant. What it still holds counts until it is released.
+func (l *Ledger) Forget(tenant string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.accounts, tenant)
+}
+
+// List returns the accounts that hold memory, the largest first.
+func (l *Ledger) List() (list []Usage) {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	for _, a := range l.accounts {
+		if u := a.Usage(); u.Total > 0 {
+			list = append(list, u)
+		}
+	}
+	l.mu.Unlock()
+	slices.SortFunc(list, func(a, b Usage) int { return cmp.Or(cmp.Compare(b.Total, a.Total), cmp.Compare(a.Tenant, b.Tenant)) })
+	return list
+}
+
+// TakeRefused returns the account that was refused last since the previous call, or nil.
+func (l *Ledger) TakeRefused() *Account { return l.refused.Swap(nil) }
+
+// Slowed returns the tenant whose publishes must be slowed, so that no alarm blocks the others. That
+// is the largest one, while no memory is free and another tenant has connections.
+func (l *Ledger) Slowed() (u Usage, ok bool) {
+	if l.free() > 0 {
+		return u, false
+	}
+	list := l.List()
+	if len(list) == 0 || list[0].Total < l.limit.Load()/slowShare {
+		return u, false
+	}
+	return list[0], slices.ContainsFunc(list[1:], func(other Usage) bool { return other.ByKind[Connections] > 0 })
+}
