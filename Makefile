@@ -96,6 +96,16 @@ race-build: # compiles what race-short needs
 clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh
 
+.PHONY: java test-java test-java-short
+java: # downloads and compiles what test-java needs
+	sh integration/java/install.sh kafka spring
+
+test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/java -java
+
+test-java-short: ## the part of `make test-java` that CI runs
+	$(MAKE) test-java RUN='KafkaClient|KafkaTools|SpringBoot'
+
 .PHONY: test-differential
 test-differential: build ## compare SEEDS (default 300) random AMQP sequences, from FIRST (1), with RabbitMQ 4.2
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h -parallel 100 \
@@ -211,4 +221,4 @@ release: release-tools ## build, sign and publish the tagged commit and its imag
 	$(GORELEASER) --release-notes bin/release-notes.md
 
 clean: ## remove build output
-	rm -rf bin dist integration/clients/node_modules
+	rm -rf bin dist integration/clients/node_modules integration/java/*/target

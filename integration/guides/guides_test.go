@@ -5,7 +5,7 @@
 //
 //   - An sh block runs under bash -e. Background jobs are killed when the guide ends.
 //   - A python block whose first line is "# NAME.py" is saved under that name. Any other
-//     python block is run.
+//     python block is run. A go or js block whose first line is a comment with a file name is saved too.
 //   - A text block is the expected output of the block before it. Each of its lines must be
 //     a line of the output, in order. Runs of spaces are equal, and "..." matches any text.
 //   - A yaml block whose first line is "# trivium.yaml" is merged into that file. The node is
@@ -66,7 +66,9 @@ func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 	if len(guides) == 0 {
 		t.Fatal("docs/README.md has no numbered guides")
 	}
+	s3 := s3server.Start(t)
 	n := startNode(t)
+	n.s3 = s3
 
 	// TestQuickStarts in integration/pubsub checks the output of these two pages.
 	for _, page := range []string{"README.md", "docs/getting-started.md"} {
@@ -83,6 +85,33 @@ func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 		if !passed {
 			return // later guides may depend on this one
 		}
+	}
+}
+
+// Each section of the guide runs on a new node, after the commands of the introduction.
+func TestExampleOfEachLanguage(t *testing.T) {
+	slow.Skip(t)
+	for _, module := range []string{"pika", "paho.mqtt", "confluent_kafka"} {
+		harness.NeedPython(t, module)
+	}
+	for _, pkg := range []string{"amqplib", "mqtt", "kafkajs"} {
+		harness.NeedNode(t, pkg)
+	}
+	root, err := filepath.Abs("../..")
+	harness.Must(t, err)
+	t.Setenv("NODE_PATH", filepath.Join(root, "integration/clients/node_modules"))
+	sections := strings.Split(read(t, root, "docs/guides/languages.md"), "\n## ")
+	for _, section := range sections[1:] {
+		language, _, _ := strings.Cut(section, "\n")
+		t.Run(language, func(t *testing.T) {
+			n := startNode(t)
+			if language == "Go" { // the libraries have the versions that Trivium uses
+				for _, file := range []string{"go.mod", "go.sum"} {
+					harness.Must(t, os.WriteFile(file, []byte(read(t, root, file)), 0o600))
+				}
+			}
+			n.follow(t, sections[0]+section)
+		})
 	}
 }
 
@@ -106,7 +135,6 @@ type node struct {
 func startNode(t *testing.T) *node {
 	n := &node{
 		binary:   harness.Binary(t),
-		s3:       s3server.Start(t),
 		provider: harness.NewProvider(t),
 		settings: map[string]map[string]any{},
 	}
@@ -170,6 +198,7 @@ var (
 	fencedBlock   = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 	settingsBlock = regexp.MustCompile("(?ms)^```yaml\n# trivium.yaml\n(.*?)^```$")
 	pythonFile    = regexp.MustCompile(`^# (\w+\.py)\n`)
+	sourceFile    = regexp.MustCompile(`^// (\w+\.(?:go|js))\n`)
 	defaultPort   = regexp.MustCompile(`\b(5672|1883|8883|9092|15672|8000)\b`)
 )
 
@@ -184,6 +213,8 @@ func parse(page string) (steps []step) {
 				command = "cat >" + name[1]
 			}
 			steps = append(steps, step{script: command + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
+		case sourceFile.MatchString(body):
+			steps = append(steps, step{script: "cat >" + sourceFile.FindStringSubmatch(body)[1] + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
 		case language == "text" && len(steps) > 0:
 			steps[len(steps)-1].want += body
 		}
