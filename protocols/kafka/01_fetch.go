@@ -53,10 +53,10 @@ func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 	}
 	f.read.MinBytes = int(req.MinBytes)
 	f.read.Committed = req.IsolationLevel == readCommitted
-	f.read.MaxBytes = min(max(int(req.MaxBytes), 0), c.srv.cfg.MaxFetchBytes)
+	f.read.MaxBytes = min(max(int(req.MaxBytes), 1), c.srv.cfg.MaxFetchBytes) // admit takes 0 for a release
 	f.read.Wait = min(max(time.Duration(req.MaxWaitMillis)*time.Millisecond, 0), maxWait)
 	f.reservation.Of = c.srv.fetches
-	f.read.Admit = f.reservation.Set
+	f.read.Admit = f.admit
 	for i := range req.Topics {
 		f.add(&req.Topics[i])
 	}
@@ -120,11 +120,7 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 // respond reads the partitions and writes the response. It runs on the connection's
 // writer.
 func (f *fetch) respond(ctx context.Context, w *writer) error {
-	f.read.Data = f.conn.srv.buffers.get()
-	defer func() {
-		f.conn.srv.buffers.put(f.read.Data)
-		f.reservation.Set(0)
-	}()
+	defer f.admit(0)
 	if err := f.readAll(ctx); err != nil {
 		return err
 	}
@@ -132,8 +128,22 @@ func (f *fetch) respond(ctx context.Context, w *writer) error {
 	if f.session != nil {
 		f.session.trim(f)
 	}
-	f.reservation.Set(len(f.read.Data))
+	f.reservation.Set(cap(f.read.Data))
 	return w.write(f.encode())
+}
+
+// admit implements LogRead.Admit. The buffer comes and goes with the reservation, so that a fetch
+// that waits for its first record holds no memory.
+func (f *fetch) admit(bytes int) int {
+	granted := f.reservation.Set(bytes)
+	switch {
+	case bytes == 0:
+		f.conn.srv.buffers.put(f.read.Data)
+		f.read.Data = nil
+	case f.read.Data == nil:
+		f.read.Data = f.conn.srv.buffers.get(granted)
+	}
+	return granted
 }
 
 // readAll reads the partitions, waiting for min_bytes if necessary. On shutdown it
@@ -318,18 +328,29 @@ func (e *fetchEncoder) finish() net.Buffers {
 	return append(bufs, e.dst[from:])
 }
 
-// bufferPool recycles fetch buffers of up to 2 MiB.
-type bufferPool struct{ pool sync.Pool }
+// smallFetchBuffer is the largest buffer of a fetch that may read less than that.
+const smallFetchBuffer = 2 << 20
 
-func (b *bufferPool) get() []byte {
-	if p, ok := b.pool.Get().(*[]byte); ok {
+// bufferPool recycles fetch buffers. Growing a new one costs more than reading the log into it.
+type bufferPool struct{ small, large sync.Pool }
+
+func (b *bufferPool) poolFor(size int) *sync.Pool {
+	if size <= smallFetchBuffer {
+		return &b.small
+	}
+	return &b.large
+}
+
+// get returns an empty buffer, or nil, for a fetch of at most size bytes.
+func (b *bufferPool) get(size int) []byte {
+	if p, ok := b.poolFor(size).Get().(*[]byte); ok {
 		return (*p)[:0]
 	}
 	return nil
 }
 
 func (b *bufferPool) put(buf []byte) {
-	if cap(buf) > 0 && cap(buf) <= 2<<20 {
-		b.pool.Put(&buf)
+	if cap(buf) > 0 {
+		b.poolFor(cap(buf)).Put(&buf)
 	}
 }

@@ -274,6 +274,24 @@ func TestFetchLimits(t *testing.T) {
 	}
 }
 
+// With a max_bytes of 0, a fetch keeps its first batch while it waits for min_bytes.
+func TestFetchWithoutRoomKeepsItsFirstBatch(t *testing.T) {
+	addr, _ := start(t, newFake(), nil)
+	reader, writer := dial(t, addr), dial(t, addr)
+	id := reader.createTopic("t", 1)
+	writer.produce("t", makeBatch("a"))
+	req := fetchRequest(12, "t", id, 0, time.Minute)
+	req.MaxBytes, req.MinBytes = 0, 1<<20
+	correlation := reader.send(req)
+	writer.produce("t", makeBatch("b"))
+	resp := kmsg.NewPtrFetchResponse()
+	resp.Version = 12
+	reader.receive(correlation, resp)
+	if got, want := resp.Topics[0].Partitions[0].RecordBatches, makeBatch("a"); !bytes.Equal(got, want) {
+		t.Errorf("batches = %x, want %x", got, want)
+	}
+}
+
 // Shutdown completes pending long polls.
 func TestShutdownEndsLongPolls(t *testing.T) {
 	n := newFake()
