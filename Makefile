@@ -169,6 +169,15 @@ bench-peers: bench-driver ## compare one node with RabbitMQ and Mosquitto
 bench-baseline: bench-driver ## compare one node with the build BASELINE in alternating runs
 	$(call benchmark,Peers) -baseline $(abspath $(or $(BASELINE),$(error set BASELINE))) $(BENCH)
 
+.PHONY: bench-kafka bench-perftest
+bench-kafka: bench-driver ## compare one node and three with Apache Kafka, using Kafka's performance tools; needs a JDK and Maven
+	sh integration/java/install.sh kafka
+	$(call benchmark,Kafka) -kafka "$$(sh integration/differential/kafka/install.sh)" $(BENCH)
+
+bench-perftest: bench-driver ## compare one node with RabbitMQ 4.2, using RabbitMQ's PerfTest; needs a JDK and Maven
+	sh integration/java/install.sh perftest
+	$(call benchmark,PerfTest) $(RABBITMQ) $(BENCH)
+
 .PHONY: bench-sweep
 bench-sweep: bench-driver ## compare message sizes and queue counts with RabbitMQ 4.2; SWEEP='--csv FILE --charts DIR' saves the results
 	$(call benchmark,Sweep) $(RABBITMQ) $(BENCH) $(SWEEP)

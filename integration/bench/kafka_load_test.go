@@ -1,0 +1,140 @@
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"syscall"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// The figures in the output of Kafka's tools. Each expression captures the count and the rate, or the mean latency.
+var (
+	producerTotal = regexp.MustCompile(`(?m)^(\d+) records sent, ([\d.]+) records/sec.* 99th`)
+	// data.consumed.in.nMsg, and fetch.nMsg.sec, which leaves out the time to join the group.
+	consumerTotal = regexp.MustCompile(`(?m)^\d{4}-(?:[^,]+, ){4}(\d+), (?:[^,]+, ){4}([\d.]+)$`)
+	// nMsg.sec and data.consumed.in.nMsg, in that order.
+	shareTotal  = regexp.MustCompile(`(?m)^\d{4}-(?:[^,]+, ){4}([\d.]+), (\d+), \d+$`)
+	meanLatency = regexp.MustCompile(`Avg latency: ([\d.]+) ms`)
+)
+
+// kafkaLoad runs Kafka's performance tools against one system, with records of one size.
+type kafkaLoad struct {
+	*kafkaSystem
+	tools   *harness.KafkaTools
+	size    int
+	topic   string // the topic that the producer writes, and the prefix of other names
+	backlog string // the topic that the consumers read
+	joined  bool   // the share group exists
+}
+
+func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size int) *kafkaLoad {
+	l := &kafkaLoad{kafkaSystem: s, tools: tools, size: size, topic: harness.Name("bench"), backlog: fmt.Sprint("backlog-", size)}
+	configs := map[string]*string{}
+	if s.flush != nil {
+		configs["flush.messages"] = s.flush
+	}
+	_, err := s.admin.CreateTopic(b.Context(), int32(*partitions), int16(len(s.processes)), configs, l.topic)
+	harness.Must(b, err)
+	_, err = s.admin.CreateTopic(b.Context(), 1, int16(len(s.processes)), configs, l.topic+"-latency")
+	harness.Must(b, err)
+
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: l.topic + "-share",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+	}}
+	resp, err := req.RequestWith(b.Context(), s.request)
+	harness.Must(b, err)
+	harness.Must(b, kerr.ErrorForCode(resp.Resources[0].ErrorCode))
+	return l
+}
+
+// tool runs a tool, and returns the numbers that total captures and the brokers' CPU time in microseconds.
+func (l *kafkaLoad) tool(b *testing.B, total *regexp.Regexp, class string, records int, args ...string) (figures []float64, cpu float64) {
+	syscall.Sync() // what an earlier run left in the page cache would delay the fsyncs of this one
+	before := l.cpu()
+	command := []string{"org.apache.kafka.tools." + class, "--bootstrap-server", l.bootstrap, "--num-records", strconv.Itoa(records)}
+	output := l.tools.Run(b, append(command, args...)...)
+	cpu = float64((l.cpu() - before).Microseconds())
+	match := total.FindStringSubmatch(output)
+	if match == nil {
+		b.Fatalf("%s at %s printed no result:\n%s", class, l.name, output)
+	}
+	for _, text := range match[1:] {
+		figure, err := strconv.ParseFloat(text, 64)
+		harness.Must(b, err)
+		figures = append(figures, figure)
+	}
+	return figures, cpu
+}
+
+// result fails the benchmark if a tool has handled fewer records than it should.
+func (l *kafkaLoad) result(b *testing.B, want int, got, rate, cpu float64) kafkaResult {
+	if int(got) < want {
+		b.Fatalf("the tool handled %.0f records at %s, want %d", got, l.name, want)
+	}
+	return kafkaResult{rate: rate, records: int(got), cpu: cpu / got}
+}
+
+func (l *kafkaLoad) produce(b *testing.B, records int) kafkaResult {
+	return l.produceTo(b, l.topic, records)
+}
+
+func (l *kafkaLoad) produceTo(b *testing.B, topic string, records int) kafkaResult {
+	figures, cpu := l.tool(b, producerTotal, "ProducerPerformance", records,
+		"--topic", topic, "--record-size", strconv.Itoa(l.size), "--throughput", "-1")
+	return l.result(b, records, figures[0], figures[1], cpu)
+}
+
+// fillBacklog writes the topic that the consumers read, unless it exists, and returns its number of
+// records. Kafka's two configurations share it, because flush.messages does not affect reads.
+func (l *kafkaLoad) fillBacklog(b *testing.B) int {
+	records := int(kafkaRunSeconds() * float64(min(1_000_000, 256<<20/l.size)))
+	_, err := l.admin.CreateTopic(b.Context(), int32(*partitions), int16(len(l.processes)), nil, l.backlog)
+	if !errors.Is(err, kerr.TopicAlreadyExists) {
+		harness.Must(b, err)
+		l.produceTo(b, l.backlog, records)
+	}
+	return records
+}
+
+// consume reads from the start of the backlog as a new group.
+func (l *kafkaLoad) consume(b *testing.B, records int) kafkaResult {
+	records = min(records, l.fillBacklog(b))
+	figures, cpu := l.tool(b, consumerTotal, "ConsumerPerformance", records, "--topic", l.backlog, "--group", harness.Name("group"))
+	return l.result(b, records, figures[0], figures[1], cpu)
+}
+
+// shareConsume rewinds one share group for each run, because the tool's rate includes the time to
+// join, and Kafka needs a heartbeat interval to set up a new group.
+func (l *kafkaLoad) shareConsume(b *testing.B, records int) kafkaResult {
+	records = min(records, l.fillBacklog(b))
+	group := []string{"--topic", l.backlog, "--group", l.topic + "-share"}
+	if l.joined {
+		rewind := []string{"org.apache.kafka.tools.consumer.group.ShareGroupCommand", "--bootstrap-server", l.bootstrap, "--reset-offsets", "--to-earliest", "--execute"}
+		l.tools.Run(b, append(rewind, group...)...)
+	}
+	if l.joined && l.flush != nil { // the first share group has created the topic of the acknowledgements
+		altered, err := l.admin.AlterTopicConfigs(b.Context(), []kadm.AlterConfig{{Name: "flush.messages", Value: l.flush}}, "__share_group_state")
+		harness.Must(b, err)
+		harness.Must(b, altered[0].Err)
+	}
+	figures, cpu := l.tool(b, shareTotal, "ShareConsumerPerformance", records, append(group, "--timeout", "60000")...)
+	l.joined = true
+	return l.result(b, records, figures[1], figures[0], cpu)
+}
+
+// roundTrips sends one record at a time and waits until a consumer has it.
+func (l *kafkaLoad) roundTrips(b *testing.B, records int) kafkaResult {
+	figures, cpu := l.tool(b, meanLatency, "EndToEndLatency", records,
+		"--topic", l.topic+"-latency", "--record-size", fmt.Sprint(l.size), "--producer-acks", "all")
+	return l.result(b, records, float64(records), 1000/figures[0], cpu)
+}
