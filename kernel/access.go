@@ -48,7 +48,7 @@ const QuotaMemory = "max-memory"
 
 // The quotas that tenants and users may have, and those that may be a default for each user.
 var (
-	TenantQuotas   = []string{QuotaMessageRate, QuotaByteRate, QuotaStoredBytes, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions}
+	TenantQuotas   = []string{QuotaMessageRate, QuotaByteRate, QuotaStoredBytes, QuotaMemory, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions}
 	UserQuotas     = []string{QuotaMessageRate, QuotaByteRate, QuotaConnections, QuotaChannels, QuotaSessions, QuotaSubscriptions}
 	EachUserQuotas = []string{QuotaMessageRate, QuotaByteRate, QuotaConnections, QuotaChannels}
 )

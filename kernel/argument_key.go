@@ -50,3 +50,20 @@ func AppendArguments(b []byte, args []Argument) []byte {
 func appendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
+
+// ArgumentBytes estimates the memory of arguments.
+func ArgumentBytes(args []Argument) int64 {
+	n := 0
+	for _, a := range args {
+		n += 48 + len(a.Name)
+		switch v := a.Value.(type) {
+		case string:
+			n += len(v)
+		case []byte:
+			n += len(v)
+		case Raw:
+			n += len(v)
+		}
+	}
+	return int64(n)
+}

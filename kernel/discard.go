@@ -65,7 +65,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardRetention:      {"retention", "topic retention deleted them before the group consumed them"},
 	DiscardSessionBacklog: {"session_backlog", "session backlog exceeds backlog.bytes, backlog.messages or backlog.age"},
 	DiscardAbandoned:      {"abandoned", "session ended during a QoS 2 delivery"},
-	DiscardSlowSubscriber: {"slow_subscriber", "subscriber buffer is full (mqtt.subscriber_buffer, memory.mqtt_out)"},
+	DiscardSlowSubscriber: {"slow_subscriber", "subscriber buffer is full (mqtt.subscriber_buffer, max-memory)"},
 	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
 	DiscardPublishDenied:  {"publish_denied", "the user may not publish to the topic, which MQTT 3 cannot report"},

@@ -118,7 +118,8 @@ func TestTxErrors(t *testing.T) {
 func TestTxDurabilityAndLimit(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
-	b := harness.Start(t, "--amqp-transaction-buffer", "64KiB")
+	b := harness.Start(t)
+	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":1048576}}`)
 	c, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "in")
 	harness.Declare(t, ch, "out")
@@ -126,9 +127,9 @@ func TestTxDurabilityAndLimit(t *testing.T) {
 	tx := txChannel(t, c)
 	closed := tx.NotifyClose(make(chan *amqp091.Error, 1))
 	for range 2 {
-		send(t, tx, "", "out", string(make([]byte, 40<<10)))
+		send(t, tx, "", "out", string(make([]byte, 600<<10)))
 	}
-	wantException(t, "large transaction", harness.Receive(t, closed), 406, "limit of 65536 bytes (amqp.transaction_buffer)")
+	wantException(t, "large transaction", harness.Receive(t, closed), 406, "its quota is 1024 KiB (vhost limit max-memory)")
 
 	tx = txChannel(t, c)
 	send(t, tx, "", "in", "a")

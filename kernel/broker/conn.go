@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // Conn is one client connection's view of the broker. It is safe for concurrent use.
@@ -22,6 +23,7 @@ type Conn struct {
 	b         *Broker
 	consumers *consume.Set
 	since     time.Time
+	charged   atomic.Int64 // bytes in the tenant's account
 	onAlarm   atomic.Pointer[func()]
 	ended     func(reason error) // may be nil
 	endOnce   sync.Once
@@ -79,7 +81,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	if err := b.clients.add(c); err != nil {
 		return nil, err
 	}
-	if err := c.checkConnectionQuotas(); err != nil {
+	if err := c.admit(); err != nil {
 		b.clients.remove(c)
 		c.finish()
 		return nil, err
@@ -215,6 +217,7 @@ func (c *Conn) Close() {
 	c.consumers.Close() // before the exclusive queues are deleted
 	c.Client.Close()
 	c.b.clients.remove(c)
+	c.Tenant().Account().Add(account.Connections, -c.charged.Swap(0))
 	c.Counters().Closed.Add(1)
 	c.finish()
 }

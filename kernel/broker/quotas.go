@@ -5,11 +5,40 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // Quotas of tenants and users apply to the whole cluster. They refuse new connections and
 // channels and never close existing ones. The newcomer is counted before the nodes are asked,
 // so concurrent ones cannot exceed a quota together. A node that does not answer counts as empty.
+
+// The estimated memory of an idle connection, in bytes. One of MQTT has no goroutines or buffers.
+const (
+	connectionBytes     = 24 << 10
+	mqttConnectionBytes = 6 << 10
+)
+
+// admit checks the quotas of a new connection and charges its memory. HTTP requests and operators
+// are not charged, so that they can always delete.
+func (c *Conn) admit() error {
+	if err := c.checkConnectionQuotas(); err != nil {
+		return err
+	}
+	info := c.Info()
+	if info.Request || c.IsOperator() {
+		return nil
+	}
+	size := int64(connectionBytes)
+	if info.Protocol == kernel.ProtocolMQTT {
+		size = mqttConnectionBytes
+	}
+	size += 2*int64(len(info.ClientID)) + kernel.ArgumentBytes(info.Properties)
+	if err := c.Tenant().Account().Charge(account.Connections, size); err != nil {
+		return err
+	}
+	c.charged.Store(size)
+	return nil
+}
 
 // checkConnectionQuotas returns CodeLimit if c exceeds a quota of its tenant or user.
 func (c *Conn) checkConnectionQuotas() error {

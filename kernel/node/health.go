@@ -25,6 +25,7 @@ func (n *Node) CurrentAlarms() *alarm.Snapshot {
 // watchAlarms maintains the memory alarm and those for other nodes' disks until the node closes.
 func (n *Node) watchAlarms() {
 	memory := alarm.NewMemoryGauge(n.cfg.MemoryBytes)
+	memory.Accounts = n.cfg.Accounts
 	tick := beat.NewTicker(alarm.MemoryInterval)
 	defer tick.Stop()
 	for {

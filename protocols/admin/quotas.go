@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // quotaInfo describes one quota.
@@ -37,6 +38,25 @@ func listQuotas(c *call) error {
 		info := quotaInfo{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
 		if q.Usage >= 0 {
 			info.Usage = &q.Usage
+		}
+		return info
+	})
+}
+
+// memoryInfo is the memory of a virtual host on the node where it holds the most, in bytes.
+type memoryInfo struct {
+	VHost string           `json:"vhost"`
+	Total int64            `json:"total"`
+	Kinds map[string]int64 `json:"kinds"`
+}
+
+// listMemory is GET /api/memory[/{vhost}].
+func listMemory(c *call) error {
+	rows := c.s.broker.Quotas.Memory(c.r.Context(), c.selectedVHosts())
+	return list(c, rows, func(u *account.Usage) string { return u.Tenant }, func(u *account.Usage) any {
+		info := memoryInfo{VHost: u.Tenant, Total: u.Total, Kinds: make(map[string]int64)}
+		for kind, bytes := range u.ByKind {
+			info.Kinds[account.Kind(kind).String()] = bytes
 		}
 		return info
 	})

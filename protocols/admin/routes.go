@@ -54,6 +54,8 @@ var clusterResources = []resource{
 	{"parameters/{component}/{vhost}/{name}", rolePolicymaker, methods{onGet: noSuchObject, onPut: unsupported("parameters other than shovels"), onDelete: noSuchObject}},
 	{"global-parameters", rolePolicymaker, methods{onGet: listGlobalParameters}},
 	{"global-parameters/{name}", rolePolicymaker, methods{onGet: noSuchObject, onPut: unsupported("global parameters"), onDelete: noSuchObject}},
+	{"memory", roleManagement, methods{onGet: listMemory}},
+	{"memory/{vhost}", roleManagement, methods{onGet: listMemory}},
 	{"quotas", roleManagement, methods{onGet: listQuotas, onPut: putQuotas}},
 	{"quotas/{vhost}", roleManagement, methods{onGet: listQuotas}},
 	{"vhost-limits", roleManagement, methods{onGet: listVHostLimits}},

@@ -125,14 +125,14 @@ func (c *conn) hold(h heldPublish) error {
 		return c.holdForTurn(h, size)
 	}
 	fits := len(b.list) == 0 || b.bytes+size <= c.srv.cfg.BlockedBuffer
-	fits = fits && c.srv.in.Take(size, 0, nil)
+	fits = fits && c.in.Take(size, 0, nil)
 	if !fits {
 		// Without a leader, acks would free nothing, so the client may wait.
 		if !b.client.alarms.Alarms().Leader.On && c.holdsDeliveries() {
 			return exceptionf(wire.ResourceError, "the node is low on %s and the buffer for blocked publishes is full (limit %d bytes, amqp.blocked_buffer)",
 				b.client.alarms.Alarms().Resources(), c.srv.cfg.BlockedBuffer)
 		}
-		c.srv.in.Add(size) // already in memory; nothing more is read
+		c.in.Add(size) // already in memory; nothing more is read
 	}
 	b.bytes += size
 	b.list = append(b.list, h)
@@ -197,7 +197,7 @@ func (c *conn) publishHeld() error {
 		}
 		size := len(h.body) + len(h.header) + heldOverhead
 		b.bytes -= size
-		c.srv.in.Add(-size)
+		c.in.Add(-size)
 		ch := h.ch
 		b.list[0] = heldPublish{}
 		b.list = b.list[1:]
@@ -256,7 +256,7 @@ func (c *conn) nackHeld() {
 		w := b.list[i].confirms
 		w.resolve(w.begin(), nacked)
 	}
-	c.srv.in.Add(-b.bytes)
+	c.in.Add(-b.bytes)
 	b.list, b.bytes = nil, 0
 }
 
@@ -286,7 +286,7 @@ func (c *conn) discardHeld() {
 		c.log.Warn().Int("messages", n).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
 			Msg("AMQP connection ended during an alarm or over its rate quota; its unconfirmed blocked publishes are discarded")
 	}
-	c.srv.in.Add(-b.bytes)
+	c.in.Add(-b.bytes)
 	b.list, b.bytes = nil, 0
 	b.holding.Store(false)
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -57,6 +58,9 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	}
 	if _, err := wire.ReadMethod(fr.Payload); err != nil {
 		return asException(err)
+	}
+	if err := c.account.Admit(account.Connections, channelBytes); err != nil {
+		return refuse("%v", err)
 	}
 	ch := &channel{c: c, id: fr.Channel, consumers: make(map[string]*consumer)}
 	ch.content.ch = ch
@@ -306,15 +310,22 @@ func (ch *channel) onFlow(m *wire.ChannelFlow) error {
 	return nil
 }
 
+// channelBytes is the estimated memory of a channel with its publisher.
+const channelBytes = 2048
+
 // addChannel and dropChannel change conn.channels under out.mu. The reader goroutine
 // reads the map without the lock; Channels reads it with the lock.
 func (c *conn) addChannel(ch *channel) {
+	c.account.Add(account.Connections, channelBytes)
 	c.out.mu.Lock()
 	c.channels[ch.id] = ch
 	c.out.mu.Unlock()
 }
 
 func (c *conn) dropChannel(id uint16) {
+	if c.channels[id] != nil {
+		c.account.Add(account.Connections, -channelBytes)
+	}
 	c.out.mu.Lock()
 	delete(c.channels, id)
 	c.last = nil

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
-	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // A publish that closes its channel is not also nacked.
@@ -27,7 +27,7 @@ func TestNoNackBeforeClose(t *testing.T) {
 // A confirm with multiple set never covers a publish that already had a different
 // outcome.
 func TestConfirmsDoNotSpan(t *testing.T) {
-	ch := &channel{id: 1, c: &conn{out: newOutbox(listener.NewMemory(1 << 20))}}
+	ch := &channel{id: 1, c: &conn{out: newOutbox((&account.Pool{Limit: 1 << 20}).Of(nil))}}
 	w := newConfirms(ch)
 	for range 8 {
 		w.begin()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -21,6 +22,9 @@ import (
 // conn is a client connection. The reader goroutine owns all fields unless noted
 // otherwise.
 type conn struct {
+	account *account.Account // of the tenant; nil before connection.open
+	in      *account.Buffer  // incomplete and blocked publishes
+
 	events eventState
 
 	srv    *Server
@@ -80,7 +84,7 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
-		srv: s, nc: nc, log: s.log, out: newOutbox(s.out),
+		srv: s, nc: nc, log: s.log, out: newOutbox(s.out.Of(nil)), in: s.in.Of(nil),
 		frameMax: s.cfg.FrameMax, channelMax: s.cfg.ChannelMax,
 		channels: make(map[uint16]*channel),
 	}
@@ -97,7 +101,7 @@ func (c *conn) run() {
 	writer.Go(func() {
 		if err := c.out.run(c.nc, c.refillCredit); err != nil {
 			if errors.Is(err, errStalled) {
-				c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP client stopped reading while output memory is exhausted (memory.amqp_out); closing the connection")
+				c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP client stopped reading while output memory is exhausted (max-memory); closing the connection")
 			}
 			c.nc.Close() // also stops the reader
 			c.writeFailed.Store(true)

@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	maxConsumers = 4096    // per channel
-	maxUnacked   = 1 << 20 // unacked deliveries per consumer without prefetch
+	maxUnacked = 1 << 20 // unacked deliveries per consumer without prefetch
 
 	creditBytes  = 1 << 20  // outstanding credit per connection, in estimated bytes
 	maxCredit    = 512      // outstanding credit per consumer, in messages
@@ -458,15 +457,12 @@ func (ch *channel) start(k *consumer) {
 	}
 }
 
-// checkTag rejects a duplicate consumer tag and enforces maxConsumers.
+// checkTag rejects a duplicate consumer tag.
 func (ch *channel) checkTag(tag string) error {
 	ch.c.out.mu.Lock()
 	defer ch.c.out.mu.Unlock()
 	if _, used := ch.consumers[tag]; used || ch.isReplyTag(tag) {
 		return exceptionf(wire.NotAllowed, "attempt to reuse consumer tag '%s'", tag)
-	}
-	if len(ch.consumers) >= maxConsumers {
-		return exceptionf(wire.NotAllowed, "reached maximum (%d) of consumers per channel", maxConsumers)
 	}
 	return nil
 }

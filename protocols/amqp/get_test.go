@@ -46,7 +46,7 @@ func testGetWaitsForMemory(t *testing.T) {
 	n.mu.Lock()
 	ready := len(q.ready)
 	n.mu.Unlock()
-	if used := s.out.Used(); ready == 0 || used < limit || used > limit+2*size {
+	if used := s.out.Of(nil).Used(); ready == 0 || used < limit || used > limit+2*size {
 		t.Errorf("%d bytes wait for clients that do not read, %d messages are left", used, ready)
 	}
 	var read sync.WaitGroup
@@ -57,7 +57,7 @@ func testGetWaitsForMemory(t *testing.T) {
 	all[0].send(1, &wire.BasicGet{Queue: "q", NoAck: true})
 	want[wire.BasicGetEmpty](all[0])
 	end()
-	if used := s.out.Used(); used != 0 {
+	if used := s.out.Of(nil).Used(); used != 0 {
 		t.Errorf("%d bytes are still booked", used)
 	}
 }

@@ -219,6 +219,9 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 		return fail(err)
 	}
 	c.client, c.counters = l, c.srv.backend.Counters(protocol)
+	c.account = l.account
+	c.in = c.srv.in.Of(l.account)
+	c.out.chargeTo(c.srv.out.Of(l.account))
 	c.throttle = l.publishers.Throttle()
 	c.record(clientevent.Connected, "")
 	c.watchAlarms()

@@ -10,8 +10,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
-	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // Credit shrinks when messages become large.
@@ -92,14 +92,14 @@ func testOutTotal(t *testing.T) {
 		consume()
 	}
 	stuck := before - ready()
-	if used := s.out.Used(); used < limit || used > limit+limit/2 {
+	if used := s.out.Of(nil).Used(); used < limit || used > limit+limit/2 {
 		t.Errorf("%d bytes wait for clients that do not read", used)
 	}
 	for range total - stuck {
 		want[wire.BasicDeliver](reader)
 	}
 	end()
-	if used := s.out.Used(); used != 0 {
+	if used := s.out.Of(nil).Used(); used != 0 {
 		t.Errorf("%d bytes are still booked", used)
 	}
 }
@@ -108,7 +108,7 @@ func testOutTotal(t *testing.T) {
 func TestStalledClientIsDisconnected(t *testing.T) {
 	for _, over := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			total := listener.NewMemory(1000)
+			total := (&account.Pool{Limit: 1000}).Of(nil)
 			o := newOutbox(total)
 			server, client := net.Pipe()
 			defer client.Close()
@@ -148,7 +148,7 @@ func TestStalledClientIsDisconnected(t *testing.T) {
 // timeout.
 func TestInTotal(t *testing.T) {
 	_, s, addr := startServing(t, Config{InTotal: 1 << 20})
-	booked := func(ok func(int64) bool) { wait(t, newFakeNode(), func() bool { return ok(s.in.Used()) }) }
+	booked := func(ok func(int64) bool) { wait(t, newFakeNode(), func() bool { return ok(s.in.Of(nil).Used()) }) }
 	begin := func(r *raw) {
 		b := wire.AppendMethod(nil, 1, &wire.BasicPublish{RoutingKey: "q"})
 		b = append(b, headerFrame(60, 1_000_000, 0)...)

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
-	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 const (
@@ -47,12 +47,12 @@ type outbox struct {
 	wake    chan struct{} // capacity 1; signalled when buf becomes non-empty
 	drained sync.Cond     // broadcast after each write and by end
 
-	total         *listener.Memory // output budget shared by all connections
-	counted       int              // bytes charged to total
-	finalDeadline bool             // the write deadline must not be extended
-	poll          bool             // the writer polls total
-	fastReader    bool             // the client has read large writes quickly
-	memoryWanted  bool             // a consumer has waited for total since the last poll
+	total         *account.Buffer // output budget shared by the tenant's connections
+	counted       int             // bytes charged to total
+	finalDeadline bool            // the write deadline must not be extended
+	poll          bool            // the writer polls total
+	fastReader    bool            // the client has read large writes quickly
+	memoryWanted  bool            // a consumer has waited for total since the last poll
 
 	reserved int           // bytes of total reserved for the next append
 	writing  int           // bytes taken and not yet written
@@ -61,7 +61,7 @@ type outbox struct {
 	ended    bool          // no more frames are accepted
 }
 
-func newOutbox(total *listener.Memory) *outbox {
+func newOutbox(total *account.Buffer) *outbox {
 	o := &outbox{wake: make(chan struct{}, 1), total: total}
 	o.drained.L = &o.mu
 	return o
@@ -165,6 +165,22 @@ func (o *outbox) grow(d *kernel.Delivery, frameMax int) {
 	default:
 		o.buf = slices.Grow(o.buf, size)
 	}
+}
+
+// chargeTo moves the connection to another output budget.
+func (o *outbox) chargeTo(total *account.Buffer) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.total.Add(-o.counted)
+	o.total = total
+	total.Add(o.counted)
+}
+
+// isOver reports whether the output budget is used up. The caller does not hold mu.
+func (o *outbox) isOver() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.total.Over()
 }
 
 // full reports whether the backlog has reached its limit.
@@ -308,7 +324,7 @@ func (o *outbox) write(nc net.Conn, b []byte) error {
 			return err
 		}
 		b = b[n:]
-		if n < stallBytes && o.total.Over() {
+		if n < stallBytes && o.isOver() {
 			return errStalled
 		}
 	}

@@ -128,7 +128,7 @@ func (t *content) bodyFrame(payload []byte) error {
 		return t.abort(exceptionf(wire.ResourceError, "incomplete messages on this connection exceed the limit of %d bytes", maxPartialBytes))
 	}
 	if !t.growBody(len(payload)) {
-		return t.abort(exceptionf(wire.ResourceError, "incomplete messages on this node exceed the limit of %d bytes (memory.amqp_in)", t.ch.c.srv.cfg.InTotal))
+		return t.abort(exceptionf(wire.ResourceError, "incomplete messages of the vhost exceed the limit of %d bytes (vhost limit max-memory)", t.ch.c.in.Limit()))
 	}
 	t.body = append(t.body, payload...)
 	t.ch.c.partialBytes += len(payload)
@@ -146,10 +146,10 @@ func (t *content) growBody(n int) bool {
 	}
 	c := t.ch.c
 	size := min(t.size, max(len(t.body)+n, 4*len(t.body), keepBody))
-	if c.srv.in.Over() {
+	if c.in.Over() {
 		c.flush() // do not delay acks and confirms while waiting
 	}
-	if !c.srv.in.Take(size-t.reserved, inputBudgetWait, c.ctx.Done()) {
+	if !c.in.Take(size-t.reserved, inputBudgetWait, c.ctx.Done()) {
 		return false
 	}
 	t.reserved = size
@@ -187,7 +187,7 @@ func (t *content) complete(body []byte) error {
 func (t *content) drop() {
 	t.state = contentNone
 	t.ch.c.partialBytes -= len(t.body)
-	t.ch.c.srv.in.Add(-t.reserved)
+	t.ch.c.in.Add(-t.reserved)
 	t.reserved = 0
 	t.body = t.body[:0]
 	if cap(t.body) > keepBody {

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -25,17 +26,16 @@ const protocol = "amqp"
 
 // Defaults of Config.
 const (
-	DefaultProduct           = "Trivium"
-	DefaultHandshakeTimeout  = 10 * time.Second
-	DefaultHeartbeat         = 60 * time.Second
-	DefaultFrameMax          = 131072
-	DefaultChannelMax        = 2047
-	DefaultMaxMessage        = 16 << 20
-	DefaultFailureDelay      = 3 * time.Second
-	DefaultOutTotal          = 256 << 20
-	DefaultInTotal           = 512 << 20
-	DefaultTransactionBuffer = 64 << 20
-	DefaultBlockedBuffer     = 4 << 20
+	DefaultProduct          = "Trivium"
+	DefaultHandshakeTimeout = 10 * time.Second
+	DefaultHeartbeat        = 60 * time.Second
+	DefaultFrameMax         = 131072
+	DefaultChannelMax       = 2047
+	DefaultMaxMessage       = 16 << 20
+	DefaultFailureDelay     = 3 * time.Second
+	DefaultOutTotal         = 256 << 20
+	DefaultInTotal          = 512 << 20
+	DefaultBlockedBuffer    = 4 << 20
 
 	preAuthFrameMax  = 32 << 10  // frame size limit before authentication; fits the largest token
 	hardMaxMessage   = 512 << 20 // a larger announced body is a frame error
@@ -57,19 +57,16 @@ type Config struct {
 	ChannelMax       int
 	MaxMessage       int           // bytes of body
 	FailureDelay     time.Duration // before a failed login is disconnected without a reply
-	// OutTotal limits the unwritten output of all connections, in bytes. Above it, each
+	// OutTotal limits the unwritten output of a tenant's connections, in bytes. Above it, each
 	// connection may buffer 64 KiB, larger messages go only to fast readers, one at a
 	// time, and a client that reads less than 128 KiB in 15 seconds is disconnected.
 	OutTotal int
-	// InTotal limits the incomplete message bodies of all connections, in bytes. Above it,
+	// InTotal limits the incomplete message bodies of a tenant's connections, in bytes. Above it,
 	// a publisher is paused for up to 2 seconds and then closed (506).
 	InTotal int
 	// BlockedBuffer limits the publishes held per connection during an alarm or for a rate quota, in bytes.
 	// They count against InTotal. A single message may exceed it.
 	BlockedBuffer int
-	// TransactionBuffer limits the uncommitted publishes of a channel, in bytes. They count
-	// against InTotal.
-	TransactionBuffer int
 }
 
 func (c *Config) setDefaults() {
@@ -82,7 +79,6 @@ func (c *Config) setDefaults() {
 	set(&c.FailureDelay, DefaultFailureDelay)
 	set(&c.OutTotal, DefaultOutTotal)
 	set(&c.InTotal, DefaultInTotal)
-	set(&c.TransactionBuffer, DefaultTransactionBuffer)
 	set(&c.BlockedBuffer, DefaultBlockedBuffer)
 }
 
@@ -99,7 +95,7 @@ type Server struct {
 	log      zerolog.Logger
 	refusals zerolog.Logger // log, limited to refusalLogLines per minute
 	running  listener.Group
-	out, in  *listener.Memory // budgets of Config.OutTotal and Config.InTotal
+	out, in  *account.Pool // budgets of Config.OutTotal and Config.InTotal
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
@@ -114,7 +110,7 @@ func newServer(cfg Config, b backend) *Server {
 	return &Server{
 		cfg: cfg, backend: b, log: cfg.Logger, conns: make(map[*conn]struct{}),
 		refusals: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: refusalLogLines, Period: time.Minute}),
-		out:      listener.NewMemory(cfg.OutTotal), in: listener.NewMemory(cfg.InTotal),
+		out:      &account.Pool{Limit: cfg.OutTotal}, in: &account.Pool{Limit: cfg.InTotal},
 	}
 }
 
@@ -165,6 +161,7 @@ type backend interface {
 // client holds the parts of a broker.Conn, one for each family of methods.
 type client struct {
 	connection
+	account    *account.Account // of the tenant
 	alarms     alarmSource
 	exchanges  exchangeAdmin
 	queues     queueAdmin
@@ -260,7 +257,7 @@ func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, e
 		return nil, err
 	}
 	all := brokerClient{c}
-	return &client{connection: all, alarms: all, exchanges: all, queues: all, consumers: all, replies: all, publishers: all}, nil
+	return &client{connection: all, account: c.Tenant().Account(), alarms: all, exchanges: all, queues: all, consumers: all, replies: all, publishers: all}, nil
 }
 
 // brokerClient adapts a broker connection to the parts of a client.

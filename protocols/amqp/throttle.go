@@ -108,8 +108,8 @@ func (c *conn) awaitHeld(keep int) error {
 func (c *conn) holdForTurn(h heldPublish, size int) error {
 	b := &c.blocked
 	keep := c.srv.cfg.BlockedBuffer
-	if !c.srv.in.Reserve(size, -c.srv.in.Limit()/2) {
-		c.srv.in.Add(size) // already in memory
+	if !c.in.Reserve(size, -c.in.Limit()/2) {
+		c.in.Add(size) // already in memory
 		keep = 0
 	}
 	b.bytes += size

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -55,7 +56,7 @@ type txBuffer struct {
 	publishes []txPublish
 	acks      []txAck
 	chunk     []byte // the publishes' newest chunk
-	bytes     int    // charged to the server's input budget
+	bytes     int    // charged to the tenant's account
 }
 
 type txPublish struct {
@@ -156,11 +157,8 @@ func (tx *transaction) addPublish(t *content, reply, body []byte) error {
 		return tx.ch.firstPublishError(&t.method, err)
 	}
 	size := len(t.method.Exchange) + len(t.method.RoutingKey) + len(t.rawHeader) + len(body) + txOverhead
-	if limit := c.srv.cfg.TransactionBuffer; b.bytes+size > limit {
-		return exceptionf(wire.PreconditionFailed, "transaction exceeds the limit of %d bytes (amqp.transaction_buffer)", limit)
-	}
-	if !c.srv.in.Take(size, 0, nil) {
-		return exceptionf(wire.ResourceError, "uncommitted and incomplete messages on this node exceed the limit of %d bytes (memory.amqp_in)", c.srv.cfg.InTotal)
+	if err := c.account.Charge(account.Transactions, int64(size)); err != nil {
+		return exceptionf(wire.PreconditionFailed, "%v", err)
 	}
 	b.bytes += size
 	p := txPublish{method: t.method, reply: reply, header: b.copyBytes(t.rawHeader), body: b.copyBytes(body), copies: len(c.rec.Keys()) > 0}
@@ -202,7 +200,7 @@ func (tx *transaction) discard(b *txBuffer) {
 		ch.unacked = unacked{entries: entries}
 		ch.c.out.mu.Unlock()
 	}
-	ch.c.srv.in.Add(-b.bytes)
+	ch.c.account.Add(account.Transactions, -int64(b.bytes))
 	*b = txBuffer{}
 }
 

@@ -72,10 +72,10 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		return
 	}
 	changed := !slices.Equal(m.topics, old.topics) || !slices.Equal(m.assignment, old.assignment)
-	epoch, ok := c.srv.shareMembers.put(key, m, changed, now)
-	if !ok {
+	epoch, err := c.srv.shareMembers.put(key, m, changed, now)
+	if err != nil {
 		resp.ErrorCode = kerr.GroupMaxSizeReached.Code
-		resp.ErrorMessage = optional(fmt.Sprintf("too many share group members (limit %d per group, %d MiB per node)", maxShareMembers, maxShareMemberBytes>>20))
+		resp.ErrorMessage = message(err)
 		return
 	}
 	resp.MemberID, resp.MemberEpoch = &req.MemberID, epoch

@@ -7,7 +7,6 @@ import (
 	"net"
 	"runtime"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -57,7 +57,7 @@ type Config struct {
 	// MaxFetchBytes caps the size of a Fetch response; 0 is 8 MiB. The first batch is
 	// returned even if it is larger.
 	MaxFetchBytes int
-	// RequestMemory limits the total size of buffered requests above 1 MiB; 0 is 256
+	// RequestMemory limits a tenant's buffered requests above 1 MiB; 0 is 256
 	// MiB. The minimum is one request of the maximum size.
 	RequestMemory int64
 	// FetchMemory is the total size of buffered Fetch responses above which further
@@ -117,7 +117,7 @@ type Server struct {
 	regexes         regexCache
 	fetchSessions   fetchSessions
 	memory          *semaphore.Weighted // bytes of large requests held
-	tenantMemory    sync.Map            // tenant name to the *semaphore.Weighted of its share of memory
+	requests        *account.Pool       // each tenant's part of memory
 	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
 	fetches         *semaphore.Weighted // bytes of buffered Fetch responses
 	decompressSlots chan struct{}       // one slot per batch being decompressed
@@ -133,6 +133,7 @@ type Server struct {
 // NewServer returns a server backed by b. It fails if an advertised address is
 // invalid. The caller must call Shutdown.
 func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
+	cfg.Groups.Accounts = b.View.Accounts()
 	s, err := newServer(nodeOf(b), cfg)
 	if err != nil {
 		return nil, err
@@ -159,7 +160,9 @@ func newServer(n node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s.clientLog = cfg.Log.Sample(&zerolog.BurstSampler{Burst: maxClientLogsPerMinute, Period: time.Minute})
-	s.memory = semaphore.NewWeighted(cfg.RequestMemory)
+	s.requests = &account.Pool{Limit: int(cfg.RequestMemory)}
+	s.memory = semaphore.NewWeighted(2 * cfg.RequestMemory) // one tenant cannot take it all
+	s.shareMembers.accounts = cfg.Groups.Accounts
 	s.decoded = semaphore.NewWeighted(decodedMemory)
 	s.fetches = semaphore.NewWeighted(cfg.FetchMemory)
 	s.ctx, s.abort = context.WithCancel(context.Background())

@@ -10,14 +10,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // Limits of share group membership.
 const (
 	maxShareMembers = 1000 // per group
-	// maxShareMemberBytes limits the estimated memory of all members on the node.
-	maxShareMemberBytes = 64 << 20
 	// shareSweepInterval is how often expired members of all groups are removed.
 	shareSweepInterval = 10 * time.Second
 )
@@ -29,13 +28,15 @@ const (
 // It is not persisted: after a failover members get UNKNOWN_MEMBER_ID and join again.
 // The zero value is ready to use, and it is safe for concurrent use.
 type shareMembers struct {
+	accounts *account.Ledger // may be nil
+
 	mu     sync.Mutex
 	groups map[coordinator.Key]*shareMembership
-	bytes  int
 	swept  time.Time
 }
 
 type shareMembership struct {
+	account *account.Account
 	epoch   int32
 	members map[string]shareMember
 }
@@ -95,7 +96,7 @@ func (s *shareMembers) live(key coordinator.Key, now time.Time) *shareMembership
 func (s *shareMembers) remove(key coordinator.Key, id string) {
 	g := s.groups[key]
 	m := g.members[id]
-	s.bytes -= m.size()
+	g.account.Add(account.Groups, -int64(m.size()))
 	g.epoch++
 	delete(g.members, id)
 	if len(g.members) == 0 {
@@ -123,8 +124,8 @@ func (s *shareMembers) member(key coordinator.Key, id string, epoch int32, now t
 }
 
 // put adds or replaces a member and returns its epoch, which is raised if it is new or
-// changed. ok is false if a limit is reached.
-func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now time.Time) (epoch int32, ok bool) {
+// changed. The error is CodeLimit.
+func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now time.Time) (epoch int32, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now.Sub(s.swept) > shareSweepInterval {
@@ -135,15 +136,18 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 	}
 	g := s.groups[key]
 	if g == nil {
-		g = &shareMembership{members: map[string]shareMember{}}
+		g = &shareMembership{account: s.accounts.Of(key.Tenant), members: map[string]shareMember{}}
 	}
-	bytes := s.bytes + m.size()
+	bytes := m.size()
 	old, known := g.members[m.id]
 	if known {
 		bytes -= old.size()
 	}
-	if bytes > maxShareMemberBytes || !known && len(g.members) >= maxShareMembers {
-		return 0, false
+	if !known && len(g.members) >= maxShareMembers {
+		return 0, kernel.Errorf(kernel.CodeLimit, "", "", "too many share group members (limit %d per group)", maxShareMembers)
+	}
+	if err := g.account.Charge(account.Groups, int64(bytes)); err != nil {
+		return 0, err
 	}
 	if changed || !known {
 		g.epoch = max(g.epoch, m.epoch) + 1
@@ -156,8 +160,7 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 	}
 	g.members[m.id] = m
 	s.groups[key] = g
-	s.bytes = bytes
-	return m.epoch, true
+	return m.epoch, nil
 }
 
 // leave removes a member and reports whether it existed.

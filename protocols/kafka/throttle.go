@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // Rate quotas follow KIP-219: a Produce response carries the time for which the client should not
@@ -76,28 +76,24 @@ func (c *conn) awaitUnmute() {
 	c.mutedFor = 0
 }
 
-// tenantShares is the inverse of the part of Config.RequestMemory that the connections of one
-// tenant with a rate quota may hold. Their requests keep it while they wait.
-const tenantShares = 4
-
 // acquireMemory waits for the memory of a large request, and returns the function that frees it.
 func (c *conn) acquireMemory(size int64) (release func(), err error) {
-	releaseShare := func() {}
-	if c.throttle.Limited() {
-		limit := c.srv.cfg.RequestMemory / tenantShares
-		v, _ := c.srv.tenantMemory.LoadOrStore(c.client.Identity().Tenant, semaphore.NewWeighted(limit))
-		share, n := v.(*semaphore.Weighted), min(size, limit)
-		if err := share.Acquire(c.ctx, n); err != nil {
+	var tenant *account.Account
+	if c.client != nil {
+		tenant = c.srv.cfg.Groups.Accounts.Of(c.client.Identity().Tenant)
+	}
+	share := c.srv.requests.Of(tenant)
+	for !share.Take(int(size), time.Second, c.ctx.Done()) { // the account's room can grow unnoticed
+		if err := c.ctx.Err(); err != nil {
 			return nil, fmt.Errorf("wait for request memory: %w", err)
 		}
-		releaseShare = func() { share.Release(n) }
 	}
 	if err := c.srv.memory.Acquire(c.ctx, size); err != nil {
-		releaseShare()
+		share.Add(-int(size))
 		return nil, fmt.Errorf("wait for request memory: %w", err)
 	}
 	return func() {
 		c.srv.memory.Release(size)
-		releaseShare()
+		share.Add(-int(size))
 	}, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -87,10 +88,12 @@ type conn struct {
 
 // readerState is what a connection needs only while its reader runs.
 type readerState struct {
-	ctx   context.Context // done when the connection ends
-	in    inbound
-	msg   wire.Message
-	names names
+	ctx          context.Context // done when the connection ends
+	in           inbound
+	partial      *account.Buffer // budget of partially received packets
+	partialBytes int             // charged to partial
+	msg          wire.Message
+	names        names
 
 	throttle quota.Throttle
 	admitted bool      // the incomplete PUBLISH has had its turn
@@ -104,7 +107,8 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.acks.init(s.limits.ReceiveMaximum)
 	c.reader.Grow, c.reader.Setting = c.grow, "mqtt.max_connect_packet"
 	c.out.conn, c.out.idle = c, true
-	c.out.total = s.queued
+	c.out.total = s.queued.Of(nil)
+	c.partial = s.inbound.Of(nil)
 	c.subscribers = map[string]*subscriber{}
 	return c
 }
@@ -239,13 +243,16 @@ const inboundWait = 2 * time.Second
 // grow implements wire.Reader.Grow. Time spent waiting does not count against the keep
 // alive.
 func (c *conn) grow(n int) bool {
-	in := c.server.inbound
 	if n < 0 {
-		in.Add(n)
+		c.partial.Add(n)
+		c.partialBytes += n
 		return true
 	}
 	begin := time.Now()
-	ok := in.Take(n, inboundWait, c.ctx.Done())
+	ok := c.partial.Take(n, inboundWait, c.ctx.Done())
+	if ok {
+		c.partialBytes += n
+	}
 	if time.Since(begin) > inboundWait/16 {
 		c.alive = true
 		_ = c.arm() // the next read reports the same error

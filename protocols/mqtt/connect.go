@@ -169,6 +169,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	}
 	c.client = client
 	c.throttle = client.Throttle()
+	c.chargeTo(client.Account())
 	c.out.mu.Lock()
 	c.out.discards, c.out.tenant = client.Counters().Discards, c.identity.Tenant
 	c.out.mu.Unlock()

@@ -285,17 +285,17 @@ func testTotalBacklog(t *testing.T) {
 	if n := queued("a"); n < 900<<10 || n > 1<<20 {
 		t.Errorf("a has %d bytes waiting", n)
 	}
-	r.srv.queued.Add(1 << 20) // used by other connections
+	r.srv.queued.Of(nil).Add(1 << 20) // used by other connections
 	for range 2000 {
 		live(t, r, "b", "x", 0, rec("x", big, "mq.qos", "0"))
 	}
 	if n := queued("b"); n > tightBytes {
 		t.Errorf("b has %d bytes waiting", n)
 	}
-	r.srv.queued.Add(-1 << 20)
+	r.srv.queued.Of(nil).Add(-1 << 20)
 	_, _ = p.c.Close(), q.c.Close()
 	r.wg.Wait()
-	if n := r.srv.queued.Used(); n != 0 {
+	if n := r.srv.queued.Of(nil).Used(); n != 0 {
 		t.Errorf("%d bytes are still counted", n)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -572,3 +573,5 @@ func (c *fakeClient) MayReceive(*topology.ReadCheck, string, string) bool { retu
 func (c *fakeClient) IsDeniedName(string) bool { return false }
 
 func (c *fakeClient) Throttle() quota.Throttle { return quota.Throttle{} }
+
+func (*fakeClient) Account() *account.Account { return nil }

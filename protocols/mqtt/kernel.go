@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -42,6 +43,7 @@ type client interface {
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
 	Throttle() quota.Throttle
+	Account() *account.Account
 	MayReceive(check *topology.ReadCheck, filter, topic string) bool
 	IsDeniedName(topic string) bool
 	Close()
@@ -99,6 +101,8 @@ func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end 
 }
 
 type brokerClient struct{ *broker.Conn }
+
+func (c brokerClient) Account() *account.Account { return c.Tenant().Account() }
 
 func (c brokerClient) Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (*attachment, bool, error) {
 	s, present, err := c.AttachSession(ctx, req, taken)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 const (
@@ -29,6 +30,19 @@ type reservations struct {
 	large       int           // largest reservation that failed for one of them
 	live        int           // size of the failed reservation for a transient message
 	resend      int           // size of the failed reservation for a redelivery
+}
+
+// chargeTo moves the connection's buffers to the budgets of its tenant.
+func (c *conn) chargeTo(a *account.Account) {
+	c.partial.Add(-c.partialBytes)
+	c.partial = c.server.inbound.Of(a)
+	c.partial.Add(c.partialBytes)
+	s := &c.out
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.total.Add(-s.counted)
+	s.total = c.server.queued.Of(a)
+	s.total.Add(s.counted)
 }
 
 // overdraft returns by how many bytes the shared budget may be exceeded before reserving n

@@ -40,7 +40,7 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 				refused = append(refused, i)
 			}
 		}
-		if used := r.srv.queued.Used(); used < limit || used > limit+2*size {
+		if used := r.srv.queued.Of(nil).Used(); used < limit || used > limit+2*size {
 			t.Errorf("%d bytes buffered, limit is %d", used, limit)
 		}
 		if len(refused) == 0 {
@@ -100,7 +100,7 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 				taken++
 			}
 		}
-		if used := r.srv.queued.Used(); taken == clients || used > limit+2*size {
+		if used := r.srv.queued.Of(nil).Used(); taken == clients || used > limit+2*size {
 			t.Errorf("%d bytes buffered for %d accepted messages, want fewer", used, taken)
 		}
 		if !send("reader") {
@@ -134,13 +134,13 @@ func TestLargeResendWaitsForMemory(t *testing.T) {
 		first := p.wantMessage()
 		_ = p.c.Close()
 		<-r.session("a").detached
-		r.srv.queued.Add(2 * limit)
+		r.srv.queued.Of(nil).Add(2 * limit)
 		r.session("a").records = map[int64]kernel.Record{0: rec("t", string(make([]byte, 256<<10)), "mq.qos", "1")}
 		req := v5("a")
 		req.SessionExpiry = 1000
 		p, _ = r.connect(req)
 		p.quiet()
-		r.srv.queued.Add(-2 * limit)
+		r.srv.queued.Of(nil).Add(-2 * limit)
 		if again := p.wantMessage(); again.ID != first.ID || !again.Dup {
 			t.Errorf("resent with ID %d and DUP %v, want ID %d with DUP", again.ID, again.Dup, first.ID)
 		}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -36,7 +36,7 @@ type sender struct {
 	bufferBytes int // Limits.SubscriberBuffer
 	clientID    string
 	tenant      string
-	total       *listener.Memory // backlog of all connections
+	total       *account.Buffer // backlog of the tenant's connections
 
 	mu          sync.Mutex
 	buf         []byte        // whole packets

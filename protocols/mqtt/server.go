@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -59,11 +60,11 @@ type Limits struct {
 	// (32 MiB, at most half of OutTotal). Beyond it QoS 0 messages are discarded, and a
 	// QoS 1 or 2 message disconnects the client (0x97).
 	SubscriberBuffer int
-	// OutTotal limits the bytes buffered for all clients together (256 MiB). Beyond it
+	// OutTotal limits the bytes buffered for a tenant's clients (256 MiB). Beyond it
 	// each connection is limited to 64 KiB.
 	OutTotal int
-	// InTotal limits the bytes of partially received packets over 64 KiB for all clients
-	// together (256 MiB). Beyond it reading pauses for up to 2 seconds, and then the
+	// InTotal limits the bytes of partially received packets over 64 KiB for a tenant's
+	// clients (256 MiB). Beyond it reading pauses for up to 2 seconds, and then the
 	// client is disconnected (0x97).
 	InTotal int
 	// KeepAlive is the maximum keep alive in seconds; 0 means no limit. Longer and
@@ -137,8 +138,8 @@ type Server struct {
 	clientIDs        ClientIDRule
 	closeOnDenial    bool
 	allowDuplicates  bool
-	queued           *listener.Memory // budget of Limits.OutTotal, accurate to accountStep per connection
-	inbound          *listener.Memory // bytes of Limits.InTotal
+	queued           *account.Pool // budget of Limits.OutTotal, accurate to accountStep per connection
+	inbound          *account.Pool // bytes of Limits.InTotal
 
 	mu       sync.Mutex
 	open     map[*conn]struct{}
@@ -159,8 +160,8 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s := &Server{node: n, limits: l.withDefaults(), log: log, open: map[*conn]struct{}{}}
 	s.refusals = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.limitLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
-	s.queued = listener.NewMemory(s.limits.OutTotal)
-	s.inbound = listener.NewMemory(s.limits.InTotal)
+	s.queued = &account.Pool{Limit: s.limits.OutTotal}
+	s.inbound = &account.Pool{Limit: s.limits.InTotal}
 	return s
 }
 

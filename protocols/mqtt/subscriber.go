@@ -148,7 +148,7 @@ func (f *subscriber) Writable() <-chan struct{} {
 func (f *subscriber) Overflow() {
 	s := &f.conn.out
 	s.overflowed.Store(true)
-	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, memory.mqtt_out is %d bytes)", s.bufferBytes, s.total.Limit())
+	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, max-memory leaves the vhost %d bytes)", s.bufferBytes, s.total.Limit())
 	f.conn.end(wire.QuotaExceeded, text, newError(wire.QuotaExceeded, text))
 }
 

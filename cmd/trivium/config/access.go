@@ -37,7 +37,6 @@ type Definitions struct {
 type Topics struct {
 	AutoCreate bool `key:"auto_create" default:"true" about:"create a topic when a Kafka client first uses its name"`
 	Partitions int  `key:"partitions" default:"1" min:"1" max:"1000" about:"number of partitions of automatically created topics"`
-	Max        int  `key:"max" default:"200000" min:"1" about:"maximum queues, topics and distinct filters of shared MQTT subscriptions per vhost"`
 	MaxRoutes  int  `key:"max_routes" default:"1000" min:"1" about:"maximum topic routes per vhost"`
 }
 

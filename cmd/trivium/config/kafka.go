@@ -19,7 +19,6 @@ type Kafka struct {
 
 	MaxTransactionTimeout time.Duration `key:"max_transaction_timeout" default:"15m" min:"1s" about:"longest transaction timeout that a Kafka producer may ask for; an open transaction delays the queues that it has written to"`
 	TransactionalIDExpiry time.Duration `key:"transactional_id_expiry" default:"168h" min:"1s" about:"time after which an unused transactional ID is deleted"`
-	MaxTransactionalIDs   int           `key:"max_transactional_ids" default:"100000" min:"1" about:"maximum number of transactional IDs per user and tenant"`
 }
 
 func (k *Kafka) check(p *problems) {

@@ -38,7 +38,7 @@ type Backlog struct {
 // Limits returns the limits for the broker.
 func (c *Config) Limits() broker.Limits {
 	return broker.Limits{
-		Topology: topology.Limits{Topics: c.Topics.Max, Routes: c.Topics.MaxRoutes},
+		Topology: topology.Limits{Routes: c.Topics.MaxRoutes},
 		Retained: retained.Limits{Messages: c.Retained.Messages, Bytes: int64(c.Retained.Bytes)},
 		Sessions: session.Limits{
 			BacklogBytes: int64(c.Backlog.Bytes), BacklogMessages: int64(c.Backlog.Messages), BacklogAge: c.Backlog.Age, SystemInterval: c.MQTT.SysInterval,
@@ -48,6 +48,6 @@ func (c *Config) Limits() broker.Limits {
 			Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
 			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal, Overlap: c.MQTT.MaxOverlappingFilters,
 		},
-		Transactions: transaction.Limits{Timeout: c.Kafka.MaxTransactionTimeout, Expiry: c.Kafka.TransactionalIDExpiry, IDs: c.Kafka.MaxTransactionalIDs},
+		Transactions: transaction.Limits{Timeout: c.Kafka.MaxTransactionTimeout, Expiry: c.Kafka.TransactionalIDExpiry},
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
@@ -24,13 +25,16 @@ func (n *process) openServers() error {
 	return nil
 }
 
+func (n *process) bufferLimit(ceiling int) int {
+	return config.BufferLimit(int64(n.memory.Limit), ceiling)
+}
+
 func (n *process) openAMQP(log zerolog.Logger) protocolServer {
 	c := n.config
 	return amqp.NewServer(amqp.Config{
 		Broker: n.broker, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
 		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
-		OutTotal: int(n.memory.AMQPOut), InTotal: int(n.memory.AMQPIn), BlockedBuffer: int(c.AMQP.BlockedBuffer),
-		TransactionBuffer: int(c.AMQP.TransactionBuffer),
+		OutTotal: n.bufferLimit(256 << 20), InTotal: n.bufferLimit(512 << 20), BlockedBuffer: int(c.AMQP.BlockedBuffer),
 	})
 }
 
@@ -38,7 +42,7 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 	c := n.config
 	return mqtt.NewServer(mqtt.Config{Broker: n.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, ClientIDs: mqtt.ClientIDRule(c.MQTT.ClientID), CloseOnDenial: c.MQTT.CloseOnDenial, AllowDuplicates: c.MQTT.AllowDuplicateMessages, Limits: mqtt.Limits{
 		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
-		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
+		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: n.bufferLimit(256 << 20), InTotal: n.bufferLimit(256 << 20),
 		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
 		InFlight: c.MQTT.MaxInFlight, InFlight311: c.MQTT.MaxInFlightV3,
 		ConnectSize: int(c.MQTT.MaxConnectPacket), ClientID: int(c.MQTT.MaxClientID), Filters: c.MQTT.MaxSubscriptions,
@@ -54,7 +58,7 @@ func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 		Brokers: n.brokers, Leader: n.broker.Node.Leader, Replicas: n.replicasOf, Settings: c.Settings(),
 		OAuthBearer:   len(n.issuers) > 0,
 		Revision:      func() uint64 { return n.broker.View.State().Revision() },
-		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),
+		RequestMemory: int64(n.bufferLimit(256 << 20)), FetchMemory: int64(n.bufferLimit(256 << 20)),
 	})
 }
 

@@ -49,10 +49,7 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 			ch.found(bindingKey(&binding))
 			return nil
 		}
-		if limit := c.s.cfg.Limits.Bindings; c.tenant.Table().Bindings() >= limit {
-			return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "too many bindings in the vhost (limit %d)", limit)
-		}
-		ch.tx.Add(catalog.PutBinding{Binding: binding})
+		ch.add(catalog.PutBinding{Binding: binding})
 		added = true
 		return nil
 	})

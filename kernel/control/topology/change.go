@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -30,13 +31,15 @@ func (s *Service) changeContext() (context.Context, context.CancelFunc) {
 
 // change is a transaction within one tenant.
 type change struct {
-	s       *Service
-	ctx     context.Context
-	tx      *controller.Tx
-	tenant  *metacache.Tenant
-	state   *catalog.State // tx.State with the operations added so far
-	created []*kernel.Topic
-	unknown error // set if the change depends on a permission that is not known
+	s        *Service
+	ctx      context.Context
+	tx       *controller.Tx
+	tenant   *metacache.Tenant
+	state    *catalog.State // tx.State with the operations added so far
+	changes  []catalog.Op   // their effects
+	created  []*kernel.Topic
+	reserved int64 // bytes charged until the command is committed
+	unknown  error // set if the change depends on a permission that is not known
 }
 
 // update runs fn, possibly several times, and commits its operations. It returns once every
@@ -49,9 +52,13 @@ func (s *Service) update(ctx context.Context, tenant *metacache.Tenant, fn func(
 // updateAt is update that also returns a revision that includes the change.
 func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn func(*change) error) (revision uint64, err error) {
 	var ch change
-	defer func() { s.placer.release(ch.created) }()
-	return s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+	release := func() {
 		s.placer.release(ch.created)
+		tenant.Account().Add(account.Catalog, -ch.reserved)
+	}
+	defer release()
+	return s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+		release()
 		ch = change{s: s, ctx: ctx, tx: tx, tenant: tenant, state: tx.State}
 		tx.RLock(tenant.Name())
 		if tenant.Dropped() {
@@ -60,8 +67,22 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		if err := fn(&ch); err != nil {
 			return err
 		}
-		return ch.unknown
+		if ch.unknown != nil {
+			return ch.unknown
+		}
+		return ch.reserve()
 	})
+}
+
+// reserve charges the tenant for what the change adds, so that concurrent changes see it. A deletion
+// adds nothing, and is therefore never refused.
+func (ch *change) reserve() error {
+	growth := max(metacache.Growth(ch.tx.State, ch.state, ch.changes), 0)
+	if err := ch.tenant.Account().Charge(account.Catalog, growth); err != nil {
+		return err
+	}
+	ch.reserved = growth
+	return nil
 }
 
 // Lock kinds. A topic's lock covers its share groups, and the topics of every kind with that
@@ -90,7 +111,9 @@ func (ch *change) lockShareGroup(addr kernel.ShareGroupAddress) {
 // add adds operations to the command and applies them to ch.state.
 func (ch *change) add(ops ...catalog.Op) {
 	ch.tx.Add(ops...)
-	ch.state, _, _ = ch.state.Apply(ops) // the controller reports an operation that is refused
+	state, res, _ := ch.state.Apply(ops) // the controller reports an operation that is refused
+	ch.state = state
+	ch.changes = append(ch.changes, res.Changes...)
 }
 
 // topic locks a name and returns its plain topic.

@@ -10,17 +10,17 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Kafka's per-group configs are catalog values that hold a JSON object of strings. The adapter
 // validates and interprets them. They are independent of the group, which need not exist.
-const (
-	maxGroupConfig  = 4096   // bytes
-	maxGroupConfigs = 10_000 // per tenant; every node keeps them in memory
-)
+const maxGroupConfig = 4096 // bytes
 
-func groupConfigKey(tenant, group string) string { return "group-config/" + tenant + "\x00" + group }
+func groupConfigKey(tenant, group string) string {
+	return metacache.GroupConfigPrefix + tenant + "\x00" + group
+}
 
 // AlterConfig changes the settings of a resource and persists them before it returns. kind is
 // KindTopic or KindGroup. It needs configure permission. Errors: CodeAccessRefused, CodeNotFound,
@@ -138,7 +138,6 @@ func (c *Client) nextGroupConfig(s *catalog.State, group string, update kernel.C
 	if err != nil {
 		return nil, err
 	}
-	isNew := len(config) == 0
 	if update.Replace {
 		clear(config)
 	}
@@ -158,11 +157,6 @@ func (c *Client) nextGroupConfig(s *catalog.State, group string, update kernel.C
 	value, _ := json.Marshal(config) // a map of strings always encodes
 	if len(value) > maxGroupConfig {
 		return nil, kernel.Errorf(kernel.CodeInvalid, KindGroup, group, "the config exceeds %d bytes", maxGroupConfig)
-	}
-	configured := 0
-	s.Values(groupConfigKey(c.tenant.Name(), ""), func(string, []byte) { configured++ })
-	if isNew && configured >= maxGroupConfigs {
-		return nil, kernel.Errorf(kernel.CodeLimit, KindGroup, group, "too many groups with a config in the vhost (limit %d)", maxGroupConfigs)
 	}
 	return value, nil
 }

@@ -61,9 +61,6 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 		if err := cmp.Or(kernel.CheckNewName("exchange", x.Name), c.allowAlternate(&x)); err != nil {
 			return err
 		}
-		if limit := c.s.cfg.Limits.Exchanges; c.tenant.Table().ExchangeCount() >= limit {
-			return kernel.Errorf(kernel.CodeLimit, "exchange", x.Name, "too many exchanges in the vhost (limit %d)", limit)
-		}
 		// The topic for delayed messages is created on first use and deleted only with the tenant.
 		if _, ok := ch.state.Topic(x.Tenant, kernel.Delay, routing.DelayTopic); !ok && x.Type == kernel.Delayed {
 			t := &kernel.Topic{Name: routing.DelayTopic, Kind: kernel.Delay, Partitions: int32(len(routing.DelayLevels)), Internal: true}

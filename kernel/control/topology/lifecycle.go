@@ -62,7 +62,7 @@ func ownGroup(tenant, name string, kind kernel.QueueType) catalog.ShareGroup {
 func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) error {
 	ch.lock(lockTopic, t.Name)
 	t.ID, t.Tenant = newTopicID(), ch.tenant.Name()
-	if err := ch.checkTopicLimits(t); err != nil {
+	if err := ch.checkQueueQuota(t); err != nil {
 		return err
 	}
 	ch.created = append(ch.created, t)
@@ -81,13 +81,9 @@ func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) err
 	return nil
 }
 
-// checkTopicLimits checks the topic limit, which concurrent changes may exceed slightly, and the
-// queue quota, which is exact.
-func (ch *change) checkTopicLimits(t *kernel.Topic) error {
+// checkQueueQuota checks the queue quota, which is exact.
+func (ch *change) checkQueueQuota(t *kernel.Topic) error {
 	table := ch.tenant.Table()
-	if limit := ch.s.cfg.Limits.Topics; table.Len()+len(ch.created) >= limit {
-		return kernel.Errorf(kernel.CodeLimit, "topic", t.Name, "too many queues and topics in the vhost (limit %d, topics.max)", limit)
-	}
 	tenant, ok := ch.state.Tenant(t.Tenant)
 	if !ok {
 		return NoTenant(t.Tenant)

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -104,7 +106,11 @@ func (s *Service) changePolicies(ctx context.Context, tenant string, ops []catal
 			return NoTenant(tenant)
 		}
 		tx.Add(ops...)
-		return check(tx.State)
+		if err := check(tx.State); err != nil {
+			return err
+		}
+		after, res, _ := tx.State.Apply(ops) // the controller reports an operation that is refused
+		return s.view.Accounts().Of(tenant).Admit(account.Catalog, metacache.Growth(tx.State, after, res.Changes))
 	})
 	if err == nil {
 		s.syncAll(ctx)

@@ -52,8 +52,6 @@ type Config struct {
 
 // Limits bounds the metadata of one tenant. Zero fields take their defaults.
 type Limits struct {
-	// The defaults are 200,000, 100,000 and 1,000,000.
-	Topics, Exchanges, Bindings int
 	// Partitions of one topic: MaxPartitions.
 	Partitions int
 	// Provisional limits the queues that a publish created and that were neither declared nor
@@ -67,7 +65,6 @@ type Limits struct {
 func (l Limits) withDefaults() Limits {
 	or := func(v, d int) int { return cmp.Or(max(v, 0), d) }
 	return Limits{
-		Topics: or(l.Topics, 200_000), Exchanges: or(l.Exchanges, 100_000), Bindings: or(l.Bindings, 1_000_000),
 		Partitions: or(l.Partitions, MaxPartitions), Provisional: or(l.Provisional, 1000), Routes: or(l.Routes, 1000),
 	}
 }

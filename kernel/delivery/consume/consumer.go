@@ -20,6 +20,7 @@ type Consumer struct {
 	location kernel.Location
 	receiver *countingReceiver // nil without a Receiver
 	prefetch atomic.Int64      // see SetPrefetch
+	charged  int64             // bytes in the tenant's account; set.mu guards it
 }
 
 // Type returns the queue type at join time, or Classic for an undeclared group.

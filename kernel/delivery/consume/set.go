@@ -13,9 +13,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
+
+// consumerBytes is the estimated memory of a consumer in its adapter and its share group.
+const consumerBytes = 2048
 
 // Set holds the consumers of one connection. It is safe for concurrent use.
 type Set struct {
@@ -34,7 +38,7 @@ func NewSet(client *topology.Client, groups *datagroup.Client, host *leader.Host
 
 // Join adds a consumer to a share group that the user may read. With opt.Create, a missing group
 // is created and lasts while it has consumers or subscriptions. Deliveries begin with the first
-// Credit. Errors: CodeNotFound, CodeAccessRefused, CodeLocked.
+// Credit. Errors: CodeNotFound, CodeAccessRefused, CodeLocked, CodeLimit (memory).
 func (s *Set) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (c *Consumer, err error) {
 	if opt.Replay.Applies(kernel.Classic) {
 		opt.Create = false // a group without consumers would hold back retention forever
@@ -96,6 +100,12 @@ func (s *Set) JoinShareGroup(spec topology.ShareGroupSpec, tag string) (c *Consu
 
 func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarget, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (*Consumer, error) {
 	c := &Consumer{set: s, counters: s.client.Counters(), address: t.Address, options: opt, kind: t.Type, location: t.Location}
+	size := consumerBytes + 2*(int64(len(opt.Tag)+len(opt.Session))+kernel.ArgumentBytes(opt.Arguments))
+	memory := s.client.Tenant().Account()
+	if err := memory.Charge(account.Consumers, size); err != nil {
+		return nil, err
+	}
+	c.charged = size
 	c.SetPrefetch(opt.Prefetch)
 	if to != nil {
 		c.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
@@ -109,6 +119,9 @@ func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarge
 	c.Consumer, err = at.Join(ctx, &datagroup.JoinRequest{
 		Topic: t.Topic, Group: t.Address.Group, Revision: t.Revision, Options: opt, Connection: s.client.ID(), Epoch: epoch,
 	}, to)
+	if err != nil {
+		memory.Add(account.Consumers, -size)
+	}
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		name := metacache.QueueName(t.Address)
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, s.client.Tenant().Name())
@@ -126,6 +139,8 @@ func (s *Set) remove(c *Consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.consumers.Remove(c)
+	s.client.Tenant().Account().Add(account.Consumers, -c.charged)
+	c.charged = 0
 }
 
 // List returns the consumers in the order in which they joined.

@@ -7,13 +7,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 var (
-	descLimit   = prometheus.NewDesc("trivium_quota_limit", "Quota of a vhost in the whole cluster.", []string{"vhost", "quota"}, nil)
-	descUsage   = prometheus.NewDesc("trivium_quota_usage", "This node's part of the usage of a vhost's quota.", []string{"vhost", "quota"}, nil)
-	descDelayed = prometheus.NewDesc("trivium_quota_delayed_total", "Publishes that had to wait for the rate of their user or vhost.", []string{"vhost"}, nil)
-	descRefused = prometheus.NewDesc("trivium_quota_refused_total", "Publishes that were refused because their vhost was full.", []string{"vhost"}, nil)
+	descLimit    = prometheus.NewDesc("trivium_quota_limit", "Quota of a vhost in the whole cluster.", []string{"vhost", "quota"}, nil)
+	descUsage    = prometheus.NewDesc("trivium_quota_usage", "This node's part of the usage of a vhost's quota.", []string{"vhost", "quota"}, nil)
+	descMemory   = prometheus.NewDesc("trivium_vhost_memory_bytes", "Estimated memory that a vhost holds on this node.", []string{"vhost", "kind"}, nil)
+	descNoMemory = prometheus.NewDesc("trivium_vhost_memory_refused_total", "Requests that were refused because their vhost may hold no more memory.", []string{"vhost"}, nil)
+	descDelayed  = prometheus.NewDesc("trivium_quota_delayed_total", "Publishes that had to wait for the rate of their user or vhost.", []string{"vhost"}, nil)
+	descRefused  = prometheus.NewDesc("trivium_quota_refused_total", "Publishes that were refused because their vhost was full.", []string{"vhost"}, nil)
 )
 
 // counters holds the totals of one tenant on this node.
@@ -29,7 +32,7 @@ func (s *Service) countersOf(tenant string) *counters {
 
 // Describe implements prometheus.Collector.
 func (s *Service) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLimit, descUsage, descDelayed, descRefused} {
+	for _, d := range []*prometheus.Desc{descLimit, descUsage, descMemory, descNoMemory, descDelayed, descRefused} {
 		ch <- d
 	}
 }
@@ -38,6 +41,15 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) {
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	s.cfg.View.State().Tenants(func(t *kernel.Tenant) {
 		label := strings.ToValidUTF8(t.Name, "\uFFFD")
+		memory := s.cfg.View.Accounts().Of(t.Name).Usage()
+		for kind, bytes := range memory.ByKind {
+			if bytes > 0 {
+				ch <- prometheus.MustNewConstMetric(descMemory, prometheus.GaugeValue, float64(bytes), label, account.Kind(kind).String())
+			}
+		}
+		if memory.Refused > 0 {
+			ch <- prometheus.MustNewConstMetric(descNoMemory, prometheus.CounterValue, float64(memory.Refused), label)
+		}
 		if v, ok := s.counters.Load(t.Name); ok {
 			c := v.(*counters)
 			ch <- prometheus.MustNewConstMetric(descDelayed, prometheus.CounterValue, float64(c.delayed.Load()), label)

@@ -29,6 +29,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota/quotapb"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -65,6 +66,8 @@ type Service struct {
 	rates    *rates
 	storage  *storagePoller
 	gauge    gauge
+	accounts *account.Ledger
+	slowed   *bucket  // of the tenant that is slowed for its memory
 	counters sync.Map // tenant name to *counters
 
 	// withRate holds the scopes that have a rate. Only watch uses it.
@@ -90,6 +93,8 @@ func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, rates: newRates(), withRate: make(map[Scope]struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.storage = newStoragePoller(s)
+	s.accounts = cfg.View.Accounts()
+	s.slowed = newBucket(slowedRate, competition{nodes: 1}, time.Now())
 	s.watch(nil, cfg.View.State(), nil)
 	s.unwatch = cfg.View.Watch(s.watch)
 	return s

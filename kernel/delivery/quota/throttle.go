@@ -7,6 +7,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota/quotapb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // The bounds of the pause that Throttle.Delay asks for. The lower one makes a fast publisher
@@ -32,7 +34,8 @@ type Throttle struct {
 // throttleState is the part of a Throttle that only a cluster with rates needs.
 type throttleState struct {
 	subject  Subject
-	version  *uint64 // Service.rateVersion of stages
+	version  *uint64          // Service.rateVersion of stages
+	slowed   *account.Account // Ledger.Slowed of stages
 	stages   []stage
 	counters *counters
 
@@ -59,7 +62,7 @@ func (s *Service) Throttle(c *topology.Client) Throttle { return Throttle{s: s, 
 
 // Limited reports whether a rate applies.
 func (t *Throttle) Limited() bool {
-	return t.s != nil && t.s.rateVersion.Load() != nil && t.refresh()
+	return t.s != nil && (t.s.rateVersion.Load() != nil || t.s.accounts.Slowed() != nil) && t.refresh()
 }
 
 // refresh follows changes of the quotas, and reports whether a rate applies.
@@ -68,7 +71,9 @@ func (t *Throttle) refresh() bool {
 		id := t.client.Identity()
 		t.limits = &throttleState{subject: Subject{Tenant: id.Tenant, User: id.User}, counters: t.s.countersOf(id.Tenant)}
 	}
-	if version := t.s.rateVersion.Load(); version != t.limits.version {
+	version, slowed := t.s.rateVersion.Load(), t.s.accounts.Slowed()
+	if version != t.limits.version || slowed != t.limits.slowed {
+		t.limits.slowed = slowed
 		t.limits.version = version
 		t.resolve()
 	}
@@ -89,6 +94,9 @@ func (t *Throttle) resolve() {
 		if limit, ok := tenant.Limit(name); ok {
 			stages = append(stages, stage{t.tenantBucket(unit, limit, now), unit})
 		}
+	}
+	if t.limits.slowed == t.client.Tenant().Account() {
+		stages = append(stages, stage{t.s.slowed, int(quotapb.Demand_BYTES)})
 	}
 	if !slices.Equal(stages, t.limits.stages) {
 		t.Cancel()

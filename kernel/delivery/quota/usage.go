@@ -22,7 +22,7 @@ type Quota struct {
 	Name  string
 	Limit int64
 	// Usage is the cluster's, or -1 if the scope is each user. That of a rate is the average of about
-	// the last second.
+	// the last second, and that of memory is the highest of any node.
 	Usage int64
 }
 
@@ -54,7 +54,12 @@ func (s *Service) List(ctx context.Context, match func(Scope) bool) (list []Quot
 			continue
 		}
 		for _, answer := range answers {
-			q.Usage += answer.Usage[subjectIndex[i]].GetByQuota()[q.Name]
+			part := answer.Usage[subjectIndex[i]].GetByQuota()[q.Name]
+			if q.Name == kernel.QuotaMemory {
+				q.Usage = max(q.Usage, part)
+			} else {
+				q.Usage += part
+			}
 		}
 	}
 	return list
@@ -87,6 +92,7 @@ func (s *Service) localUsage(subject Subject) map[string]int64 {
 	}
 	if t, ok := s.cfg.View.Tenant(subject.Tenant); ok {
 		usage[kernel.QuotaStoredBytes] = s.gauge.ledBytes(subject.Tenant)
+		addMemory(usage, t.Account())
 		if _, leads := s.cfg.Host.Leader(t.Home()); leads {
 			usage[kernel.QuotaQueues] = s.cfg.Topology.QueueCount(subject.Tenant)
 		}

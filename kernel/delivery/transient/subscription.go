@@ -2,9 +2,11 @@ package transient
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
@@ -48,7 +50,12 @@ type filter struct {
 // plainBit is set in a filter's ID for a message to the queue or Kafka topic of that name.
 const plainBit = 1
 
-// Subscribe adds a subscription, which the caller has authorized. It does not block. Publishes
+// SubscriptionBytes estimates the memory of a subscription. Each level is a node of the routing table.
+func SubscriptionBytes(filter string) int64 {
+	return int64(768 + 2*len(filter) + 192*strings.Count(filter, "/"))
+}
+
+// Subscribe adds a subscription, which the caller has authorized and admitted. It does not block. Publishes
 // on this node reach it at once, and those on other nodes after the next Sync.
 func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	t, counters := c.Tenant(), c.Counters()
@@ -77,6 +84,7 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	if old := spec.Replaces; old != nil && f.remove(old) {
 		sub.entry.ID, sub.since = old.entry.ID, old.since // the same ID replaces the table's entry
 	}
+	t.Account().Add(account.Subscriptions, SubscriptionBytes(spec.Filter))
 	sub.index = len(f.subs)
 	f.subs = append(f.subs, sub)
 	f.list = nil
@@ -119,6 +127,7 @@ func (f *filter) remove(sub *Subscription) bool {
 	f.subs[sub.index].index = sub.index
 	f.subs[last] = nil
 	f.subs = f.subs[:last]
+	f.tenant.Account().Add(account.Subscriptions, -SubscriptionBytes(f.text))
 	f.list = nil
 	if sub.entry.QoS > 0 {
 		f.reliable--

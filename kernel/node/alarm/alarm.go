@@ -69,6 +69,7 @@ type Monitor struct {
 	// free-space threshold. used and limit are memory figures in bytes.
 	writeFailed atomic.Bool
 	used, limit atomic.Int64
+	largest     atomic.Value // string; describes the tenant that holds the most memory
 }
 
 // NewMonitor returns a monitor with all alarms off.
@@ -143,8 +144,12 @@ func (a *Monitor) diskReason(free, floor int64) string {
 	return fmt.Sprintf("%d MiB of disk space free, publishing resumes a margin above %d MiB (disk.low)", free>>20, floor>>20)
 }
 
-func memoryReason(used, limit int64) string {
-	return fmt.Sprintf("%d MiB of memory are in use, the limit is %d MiB", used>>20, limit>>20)
+func (a *Monitor) memoryReason() string {
+	reason := fmt.Sprintf("%d MiB of memory are in use, the limit is %d MiB", a.used.Load()>>20, a.limit.Load()>>20)
+	if largest, _ := a.largest.Load().(string); largest != "" {
+		reason += "; " + largest
+	}
+	return reason
 }
 
 // SetMemory raises or clears the memory alarm.
@@ -155,11 +160,11 @@ func (a *Monitor) SetMemory(on bool, used, limit int64) {
 		now.Memory = State{}
 		if on {
 			a.raised[1].Add(1)
-			now.Memory = State{On: true, Since: time.Now(), Reason: memoryReason(used, limit)}
+			now.Memory = State{On: true, Since: time.Now(), Reason: a.memoryReason()}
 		}
 	})
 	if on {
-		a.log.Error().Int64("used", used).Int64("limit", limit).Msg("memory alarm raised; publishers are blocked")
+		a.log.Error().Int64("used", used).Int64("limit", limit).Str("reason", a.memoryReason()).Msg("memory alarm raised; publishers are blocked")
 		return
 	}
 	a.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
@@ -231,7 +236,7 @@ func (a *Monitor) Current(disk func() (free, threshold int64)) *Snapshot {
 		}
 	}
 	if now.Memory.On {
-		now.Memory.Reason = memoryReason(a.used.Load(), a.limit.Load())
+		now.Memory.Reason = a.memoryReason()
 	}
 	return &now
 }

@@ -4,6 +4,8 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 const (
@@ -17,6 +19,8 @@ const (
 	memoryFull = 108
 	// gcRest is the pause between forced collections, as a multiple of their duration.
 	gcRest = 10
+	// refusalInterval is the least time between two reports of refusals.
+	refusalInterval = 5 * time.Second
 )
 
 // memoryUse holds runtime memory figures in bytes.
@@ -29,14 +33,18 @@ type memoryUse struct {
 // MemoryGauge watches the memory in use against the limit. It is for one
 // goroutine.
 type MemoryGauge struct {
+	// Accounts, unless it is nil, is told the size of the heap.
+	Accounts *account.Ledger
+
 	limit   int64 // 0 = none
 	read    func() memoryUse
 	collect func()
 	now     func() time.Time
 
-	on    bool
-	last  uint64    // GC cycles at the last check
-	after time.Time // earliest time for the next forced collection
+	on       bool
+	last     uint64    // GC cycles at the last check
+	reported time.Time // when a refusal was last logged
+	after    time.Time // earliest time for the next forced collection
 }
 
 // NewMemoryGauge returns a gauge for a limit in bytes; 0 disables it.
@@ -52,32 +60,75 @@ func NewMemoryGauge(limit int64) *MemoryGauge {
 	}}
 }
 
-// Check raises or clears the memory alarm. While the alarm is on it forces collections,
-// because an idle process would never notice freed memory.
+// Check raises or clears the memory alarm. While the alarm is on, or tenants are refused or slowed,
+// it forces collections, because an idle process would never notice freed memory.
 func (m *MemoryGauge) Check(a *Monitor) {
+	short := m.checkAccounts(a)
 	if m.limit <= 0 {
 		return
 	}
 	use := m.read()
-	if m.on && use.cycles == m.last && !m.now().Before(m.after) {
+	if (m.on || short) && use.cycles == m.last && !m.now().Before(m.after) {
 		begin := m.now()
 		m.collect()
 		end := m.now()
 		m.after = end.Add(gcRest * end.Sub(begin))
 		use = m.read()
 	}
+	if m.Accounts != nil && use.cycles != m.last {
+		m.Accounts.SetHeap(use.live)
+	}
 	m.last = use.cycles
 	percent := m.limit / 100
 	switch {
 	case !m.on && (use.live >= memoryHigh*percent || use.total >= memoryFull*percent):
 		m.on = true
+		m.nameLargest(a)
 		a.SetMemory(true, use.over(memoryHigh*percent), m.limit)
 	case m.on && use.live < memoryLow*percent && use.total < memoryFull*percent:
 		m.on = false
 		a.SetMemory(false, use.live, m.limit)
 	case m.on:
+		m.nameLargest(a)
 		a.used.Store(use.over(memoryLow * percent))
 	}
+}
+
+// checkAccounts logs refusals and chooses the tenant to slow. It reports whether there was either.
+func (m *MemoryGauge) checkAccounts(a *Monitor) bool {
+	if m.Accounts == nil {
+		return false
+	}
+	before := m.Accounts.Slowed()
+	m.Accounts.UpdateSlowed()
+	slowed := m.Accounts.Slowed()
+	switch {
+	case slowed == before:
+	case slowed != nil:
+		a.log.Warn().Stringer("usage", slowed.Usage()).Msg("memory is low; the publishers of the vhost that holds the most are slowed")
+	default:
+		a.log.Info().Stringer("usage", before.Usage()).Msg("the publishers of a vhost are no longer slowed for its memory")
+	}
+	if m.now().Sub(m.reported) < refusalInterval {
+		return slowed != nil
+	}
+	refused := m.Accounts.TakeRefused()
+	if refused == nil {
+		return slowed != nil
+	}
+	m.reported = m.now()
+	u := refused.Usage()
+	a.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).Msg("a vhost has reached its memory limit (max-memory); its new objects are refused")
+	return true
+}
+
+// nameLargest gives the alarm the tenant that holds the most.
+func (m *MemoryGauge) nameLargest(a *Monitor) {
+	var largest string
+	if list := m.Accounts.List(); len(list) > 0 {
+		largest = list[0].String()
+	}
+	a.largest.Store(largest)
 }
 
 // over returns the figure to report: the live heap if it exceeds mark, otherwise the

@@ -30,6 +30,7 @@ type Ledger struct {
 	total     atomic.Int64 // of all accounts
 	uncharged atomic.Int64 // the part of the heap that no account holds
 	refused   atomic.Pointer[Account]
+	slowed    atomic.Pointer[Account]
 
 	mu       sync.Mutex
 	accounts map[string]*Account
@@ -95,15 +96,19 @@ func (l *Ledger) List() (list []Usage) {
 // TakeRefused returns the account that was refused last since the previous call, or nil.
 func (l *Ledger) TakeRefused() *Account { return l.refused.Swap(nil) }
 
-// Slowed returns the tenant whose publishes must be slowed, so that no alarm blocks the others. That
-// is the largest one, while no memory is free and another tenant has connections.
-func (l *Ledger) Slowed() (u Usage, ok bool) {
-	if l.free() > 0 {
-		return u, false
+// Slowed returns the account whose tenant's publishes must be slowed, or nil. It costs one atomic load.
+func (l *Ledger) Slowed() *Account { return l.slowed.Load() }
+
+// UpdateSlowed chooses the result of Slowed. That is the largest tenant, while no memory is free and
+// another tenant has connections that an alarm would block.
+func (l *Ledger) UpdateSlowed() {
+	var slowed *Account
+	if l.free() <= 0 {
+		list := l.List()
+		connected := func(u Usage) bool { return u.ByKind[Connections] > 0 }
+		if len(list) > 1 && list[0].Total >= l.limit.Load()/slowShare && slices.ContainsFunc(list[1:], connected) {
+			slowed = l.Of(list[0].Tenant)
+		}
 	}
-	list := l.List()
-	if len(list) == 0 || list[0].Total < l.limit.Load()/slowShare {
-		return u, false
-	}
-	return list[0], slices.ContainsFunc(list[1:], func(other Usage) bool { return other.ByKind[Connections] > 0 })
+	l.slowed.Store(slowed)
 }

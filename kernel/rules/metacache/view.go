@@ -88,6 +88,7 @@ func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
 	for _, op := range changes {
 		u.apply(op)
 	}
+	u.charge(changes)
 	u.publish()
 	for _, w := range v.watchers {
 		(*w)(u.before, after, changes)

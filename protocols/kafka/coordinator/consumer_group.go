@@ -112,14 +112,14 @@ func (g *consumerGroup) find(id, instance string) (*consumer, Error) {
 	return nil, UnknownMember
 }
 
-// heartbeat handles ConsumerGroupHeartbeat. reply is called once through out. room is the
-// number of bytes by which the group may grow.
-func (g *consumerGroup) heartbeat(q *ConsumerHeartbeat, room int, now time.Time, reply func(ConsumerState)) {
+// heartbeat handles ConsumerGroupHeartbeat. reply is called once through out. fits reports
+// whether the group may grow by a number of bytes.
+func (g *consumerGroup) heartbeat(q *ConsumerHeartbeat, fits func(bytes int) bool, now time.Time, reply func(ConsumerState)) {
 	state := ConsumerState{Epoch: q.Epoch}
 	if q.Epoch < 0 {
 		state.Err = g.depart(q, now)
 	} else {
-		state = g.renew(q, room, now)
+		state = g.renew(q, fits, now)
 	}
 	g.whenSaved(func(err Error) {
 		if err != OK {
@@ -150,7 +150,7 @@ func (g *consumerGroup) depart(q *ConsumerHeartbeat, now time.Time) Error {
 }
 
 // renew handles a heartbeat that joins the group or keeps a member in it.
-func (g *consumerGroup) renew(q *ConsumerHeartbeat, room int, now time.Time) ConsumerState {
+func (g *consumerGroup) renew(q *ConsumerHeartbeat, fits func(bytes int) bool, now time.Time) ConsumerState {
 	m, err := g.sender(q)
 	if err != OK {
 		return ConsumerState{Err: err}
@@ -171,7 +171,7 @@ func (g *consumerGroup) renew(q *ConsumerHeartbeat, room int, now time.Time) Con
 	if q.Assignor != nil {
 		next.assignor = *q.Assignor
 	}
-	if err := g.update(m, &next, room); err != OK {
+	if err := g.update(m, &next, fits); err != OK {
 		return ConsumerState{Err: err}
 	}
 	if q.Epoch == 0 {
@@ -242,7 +242,7 @@ func (g *consumerGroup) restart(m *consumer) {
 
 // update replaces the details and the subscription of m with those of next, a modified copy. It
 // adds m to the group if it is new, and rebalances if necessary. After an error nothing has changed.
-func (g *consumerGroup) update(m, next *consumer, room int) Error {
+func (g *consumerGroup) update(m, next *consumer, fits func(bytes int) bool) Error {
 	isNew := m.id == ""
 	resubscribed := !m.subscription.equal(next.subscription)
 	moved := !slices.Equal(m.topics, next.topics)
@@ -256,7 +256,7 @@ func (g *consumerGroup) update(m, next *consumer, room int) Error {
 	switch {
 	case isNew && len(g.members) >= g.limits.Members, growth > 0 && g.size+growth > g.limits.GroupBytes:
 		return Full
-	case growth > 0 && growth > room:
+	case growth > 0 && !fits(growth):
 		return NotAvailable
 	}
 	if moved && !isNew && !resubscribed && !slices.Equal(m.resolved, next.topics) {

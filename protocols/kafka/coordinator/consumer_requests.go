@@ -57,7 +57,7 @@ func (c *Coordinator) ConsumerHeartbeat(key Key, q ConsumerHeartbeat, reply func
 		}
 		switch g, ok := e.machine.(*consumerGroup); {
 		case ok:
-			g.heartbeat(&q, c.room(), now, reply)
+			g.heartbeat(&q, e.admit, now, reply)
 		case q.Epoch == 0:
 			e.out = append(e.out, func() { refuse(NotFound) })
 		default: // the member has expired, and the group was converted since
@@ -68,9 +68,6 @@ func (c *Coordinator) ConsumerHeartbeat(key Key, q ConsumerHeartbeat, reply func
 		refuse(asMemberError(err))
 	}
 }
-
-// room returns the number of bytes by which the groups may grow. The caller holds mu.
-func (c *Coordinator) room() int { return c.limits.TotalBytes - c.bytes }
 
 // consumerGroup returns a group if it is a consumer group, and nil otherwise. The caller holds mu.
 func (c *Coordinator) consumerGroup(key Key) *consumerGroup {
@@ -99,7 +96,7 @@ func (c *Coordinator) SetTopics(key Key, member string, topics []Topic) {
 		if g, ok := e.machine.(*consumerGroup); ok && g.byID[member] != nil && g.byID[member].classic() {
 			next := *g.byID[member]
 			next.topics = topics
-			g.update(g.byID[member], &next, c.room())
+			g.update(g.byID[member], &next, e.admit)
 			g.flush()
 		}
 	})

@@ -9,28 +9,30 @@ import (
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // Limits bounds the resources used by groups. Zero fields take the documented
 // defaults.
 type Limits struct {
-	Groups       int           // groups in memory, of which empty ones are evicted; 0 is 10000
+	Groups       int           // groups in memory above which empty ones are evicted; 0 is 10000
 	Members      int           // of one group; 0 is 1000
 	GroupBytes   int           // metadata and assignments of one group; 0 is 8 MiB
-	TotalBytes   int           // of all groups; 0 is 128 MiB
 	MinSession   time.Duration // shortest session timeout; 0 is 6 s, Kafka's
 	MaxSession   time.Duration // longest; 0 is 30 min
 	InitialDelay time.Duration // how long a new group waits for more members; 0 is 500 ms
 	// EmptyRetention is how long a group without members or committed offsets is kept; 0
 	// is 10 min, Kafka's offsets.retention.check.interval.ms.
 	EmptyRetention time.Duration
+	// Accounts is charged for the groups, and limits those of each tenant. It may be nil.
+	Accounts *account.Ledger
 }
 
 func (l *Limits) defaults() {
 	set(&l.Groups, 10000)
 	set(&l.Members, 1000)
 	set(&l.GroupBytes, 8<<20)
-	set(&l.TotalBytes, 128<<20)
 	set(&l.MinSession, 6*time.Second)
 	set(&l.MaxSession, 30*time.Minute)
 	set(&l.InitialDelay, 500*time.Millisecond)
@@ -66,7 +68,6 @@ type Coordinator struct {
 	absent map[Key]struct{} // groups known to have no stored metadata
 	loads  map[Key]*load
 	timers timers
-	bytes  int // of all groups
 	closed bool
 	wake   chan struct{} // the earliest timer has changed
 	stop   chan struct{}
@@ -94,7 +95,8 @@ type entry struct {
 	key     Key
 	at      time.Time
 	index   int
-	counted int // the group's share of Coordinator.bytes
+	account *account.Account
+	counted int // bytes charged to account
 
 	unloaded bool         // removed from Coordinator.groups
 	stored   bool         // the store may hold metadata
@@ -193,9 +195,6 @@ func (c *Coordinator) apply(key Key, create bool, fn func(e *entry, now time.Tim
 	case !ok && !create:
 		c.mu.Unlock()
 		return NotFound
-	case !ok && !c.makeRoom():
-		c.mu.Unlock()
-		return NotAvailable
 	case !ok:
 		e = c.add(key)
 	}
@@ -206,25 +205,51 @@ func (c *Coordinator) apply(key Key, create bool, fn func(e *entry, now time.Tim
 	return OK
 }
 
-// makeRoom reports whether another group fits in memory, evicting an empty one if
-// necessary. The caller holds mu.
-func (c *Coordinator) makeRoom() bool {
+// evictionTries is how many groups evictEmpty looks at.
+const evictionTries = 64
+
+// evictEmpty drops an empty group from memory if there are too many groups. The caller holds mu.
+func (c *Coordinator) evictEmpty() {
 	if len(c.groups) < c.limits.Groups {
-		return true
+		return
 	}
+	tries := 0
 	for _, e := range c.groups {
 		if e.idle() && e.exists() && !e.emptied && e.saving == nil {
 			c.drop(e)
-			return true
+			return
+		}
+		tries++
+		if tries == evictionTries {
+			return
 		}
 	}
-	return false
 }
+
+// The estimated memory of a group without its members, and of a member ID that has not joined yet.
+const (
+	groupBytes   = 1536
+	pendingBytes = 384
+)
+
+// charge brings the tenant's account up to date.
+func (e *entry) charge() {
+	size := groupBytes + e.size
+	if g, ok := e.machine.(*group); ok {
+		size += pendingBytes * len(g.pending)
+	}
+	e.account.Add(account.Groups, int64(size-e.counted))
+	e.counted = size
+}
+
+// admit reports whether the group may grow by n bytes.
+func (e *entry) admit(n int) bool { return e.account.Admit(account.Groups, int64(n)) == nil }
 
 // add creates a group. The caller holds mu.
 func (c *Coordinator) add(key Key) *entry {
+	c.evictEmpty()
 	g := newGroup(&c.limits)
-	e := &entry{machine: g, outbox: g.outbox, key: key, at: never, index: -1}
+	e := &entry{account: c.limits.Accounts.Of(key.Tenant), machine: g, outbox: g.outbox, key: key, at: never, index: -1}
 	c.groups[key] = e
 	delete(c.absent, key)
 	return e
@@ -248,8 +273,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	}
 	c.scheduleSave(e, now)
 	out, e.out = e.out, nil
-	c.bytes += e.size - e.counted
-	e.counted = e.size
+	e.charge()
 	if e.expired(now) && !e.stored {
 		c.drop(e)
 		c.markAbsent(e.key)
@@ -301,8 +325,8 @@ func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 		}
 		// An empty consumer group is converted once its last save has finished.
 		if g, ok := e.machine.(*consumerGroup); ok && !g.idle() {
-			g.join(&q, c.room(), now, reply)
-		} else if g, ok := e.machine.(*group); ok && protocolsSize(q.Protocols) <= c.room() {
+			g.join(&q, e.admit, now, reply)
+		} else if g, ok := e.machine.(*group); ok && e.admit(g.growth(&q)) {
 			g.join(&q, now, reply)
 		} else {
 			e.out = append(e.out, func() { refuse(NotAvailable) })
@@ -324,7 +348,7 @@ func (c *Coordinator) Sync(tenant string, q Sync, reply func(Synced)) {
 		size += len(a)
 	}
 	err := c.apply(Key{tenant, q.Group}, false, func(e *entry, now time.Time) {
-		if size > c.room() {
+		if g, ok := e.machine.(*group); ok && size > 0 && !e.admit(size-g.assignedBytes()) {
 			e.out = append(e.out, func() { reply(Synced{Err: NotAvailable}) })
 			return
 		}

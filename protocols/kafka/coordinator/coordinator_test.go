@@ -8,6 +8,9 @@ import (
 
 	"go.uber.org/goleak"
 	"pgregory.net/rapid"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -73,7 +76,9 @@ func TestCoordinatorClose(t *testing.T) {
 }
 
 func TestCoordinatorRefusals(t *testing.T) {
-	c := NewCoordinator(Limits{Groups: 1}, nil)
+	accounts := account.NewLedger()
+	accounts.Of("other tenant").SetQuota(kernel.Quotas{kernel.QuotaMemory: 0})
+	c := NewCoordinator(Limits{Accounts: accounts}, nil)
 	defer c.Close()
 	if j := <-joinOne(c, "", time.Second); j.Err != InvalidSession {
 		t.Errorf("session of 1 s: %+v", j)
@@ -95,7 +100,7 @@ func TestCoordinatorRefusals(t *testing.T) {
 		Group: "g", ProtocolType: "c", Protocols: []Protocol{{Name: "p"}}, Session: 10 * time.Second, NewID: "x",
 	}, func(j Joined) {
 		if j.Err != NotAvailable {
-			t.Errorf("one group too many: %+v", j)
+			t.Errorf("join of a tenant without memory: %+v", j)
 		}
 	})
 }

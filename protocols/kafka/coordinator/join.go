@@ -201,3 +201,21 @@ func earliest(a, b time.Time) time.Time {
 	}
 	return a
 }
+
+// growth returns the bytes that a join adds. A member that joins again as it was adds none, so a
+// group can rebalance when its tenant has no memory left.
+func (g *group) growth(q *Join) int {
+	size := protocolsSize(q.Protocols)
+	if m, err := g.find(q.Member, q.Instance); err == OK {
+		return size - protocolsSize(m.protocols)
+	}
+	return size
+}
+
+// assignedBytes returns the size of the assignments that a sync replaces.
+func (g *group) assignedBytes() (n int) {
+	for _, m := range g.members {
+		n += len(m.assignment)
+	}
+	return n
+}

@@ -183,10 +183,10 @@ func (g *consumerGroup) downgrade(now time.Time) *group {
 	return c
 }
 
-// join handles the JoinGroup request of a classic member. room is the number of bytes by which the
-// group may grow.
-func (g *consumerGroup) join(q *Join, room int, now time.Time, reply func(Joined)) {
-	result := g.admit(q, room, now)
+// join handles the JoinGroup request of a classic member. fits reports whether the group may
+// grow by a number of bytes.
+func (g *consumerGroup) join(q *Join, fits func(bytes int) bool, now time.Time, reply func(Joined)) {
+	result := g.admit(q, fits, now)
 	g.whenSaved(func(err Error) {
 		if err != OK {
 			result = Joined{Err: err, Generation: -1, Member: q.Member}
@@ -195,7 +195,7 @@ func (g *consumerGroup) join(q *Join, room int, now time.Time, reply func(Joined
 	})
 }
 
-func (g *consumerGroup) admit(q *Join, room int, now time.Time) Joined {
+func (g *consumerGroup) admit(q *Join, fits func(bytes int) bool, now time.Time) Joined {
 	refuse := func(err Error) Joined { return Joined{Err: err, Generation: -1, Member: q.Member} }
 	id := q.Member
 	switch {
@@ -224,7 +224,7 @@ func (g *consumerGroup) admit(q *Join, room int, now time.Time) Joined {
 	if !ok {
 		return refuse(InconsistentProtocol)
 	}
-	if err := g.update(m, &next, room); err != OK {
+	if err := g.update(m, &next, fits); err != OK {
 		return refuse(err)
 	}
 	g.restart(m)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"maps"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // Store persists group metadata for later coordinators. It rejects calls with a stale
@@ -119,7 +121,8 @@ func (c *Coordinator) unload(e *entry, why Error) (out []func()) {
 // drop removes a group from the table and the timers. The caller holds mu.
 func (c *Coordinator) drop(e *entry) {
 	e.unloaded = true
-	c.bytes -= e.counted
+	e.account.Add(account.Groups, -int64(e.counted))
+	e.counted = 0
 	delete(c.groups, e.key)
 	if e.index >= 0 {
 		heap.Remove(&c.timers, e.index)
@@ -231,17 +234,11 @@ func (c *Coordinator) finishLoad(l *load, key Key, restore func(*entry), found b
 	case !found:
 		c.markAbsent(key)
 		return nil, OK
-	case !c.makeRoom():
-		return nil, NotAvailable
 	}
 	e := c.add(key)
 	e.stored = true
 	if restore != nil {
 		restore(e)
-	}
-	if c.bytes+e.size > c.limits.TotalBytes {
-		c.drop(e)
-		return nil, NotAvailable
 	}
 	return c.finish(e), OK
 }

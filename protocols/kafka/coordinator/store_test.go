@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // memStore is an in-memory Store.
@@ -358,36 +360,29 @@ func TestUnreadableMetadata(t *testing.T) {
 	})
 }
 
-// Loads respect the coordinator's limits and the caller's deadline.
+// Loads are charged, and respect the caller's deadline.
 func TestLoadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		first := NewCoordinator(Limits{}, s)
 		oneMember(t, first, 10*time.Second)
 		first.Close()
-		for _, limits := range []Limits{{Groups: 1}, {TotalBytes: 100}} {
-			c := NewCoordinator(limits, s)
-			other := Key{"/", "other"}
-			if err := c.Load(t.Context(), other); err != OK {
+		accounts := account.NewLedger()
+		small := NewCoordinator(Limits{Groups: 1, Accounts: accounts}, s)
+		if err := small.Load(t.Context(), groupG); err != OK || accounts.Of("/").Held(account.Groups) == 0 {
+			t.Errorf("load: got error %d and accounts %v, want a charged group", err, accounts.List())
+		}
+		for i := range 10 {
+			if err := small.Load(t.Context(), Key{"/", string(rune('A' + i))}); err != OK {
 				t.Error(err)
 			}
-			if limits.Groups == 1 {
-				c.mu.Lock()
-				c.add(other)
-				c.mu.Unlock()
-			}
-			if err := c.Load(t.Context(), groupG); err != NotAvailable || c.bytes != 0 {
-				t.Errorf("%+v: %d, %d bytes", limits, err, c.bytes)
-			}
-			for i := range 10 * limits.Groups {
-				if err := c.Load(t.Context(), Key{"/", string(rune('A' + i))}); err != OK {
-					t.Error(err)
-				}
-			}
-			if limits.Groups > 0 && len(c.absent) > 2 { // no concurrent access
-				t.Errorf("%d groups are cached as absent, want at most 2", len(c.absent))
-			}
-			c.Close()
+		}
+		if len(small.absent) > 2 { // no concurrent access
+			t.Errorf("%d groups are cached as absent, want at most 2", len(small.absent))
+		}
+		small.Close()
+		if left := accounts.List(); len(left) != 0 {
+			t.Errorf("accounts after Close: got %v, want none", left)
 		}
 		c := NewCoordinator(Limits{}, s)
 		s.set(func() { s.slow = time.Minute })

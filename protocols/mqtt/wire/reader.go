@@ -138,7 +138,7 @@ func (r *Reader) Pull(first byte) (n int) {
 // those of the source.
 func (r *Reader) Fill() (int, error) {
 	if !r.prepareBuffer() {
-		return 0, &Error{QuotaExceeded, "the node's buffer for partially received packets is full (memory.mqtt_in)"}
+		return 0, &Error{QuotaExceeded, "the buffer for partially received packets is full (vhost limit max-memory)"}
 	}
 	n, err := r.src.Read(r.buf[r.w:])
 	r.w += n

@@ -119,7 +119,7 @@ func (c *coordinator) save(e *entry, next *pb.Record, writes []kernel.KV, check 
 	if err := c.commits.begin(c.leader.Context(), next); err != nil {
 		return err
 	}
-	err = c.ids.stage(e, next, c.s.cfg.Limits.IDs)
+	err = c.ids.stage(e, next)
 	if err == nil && check != nil {
 		err = check()
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -16,7 +17,7 @@ const (
 	tickInterval = time.Second
 	// expiryInterval is the longest time between two searches for unused IDs.
 	expiryInterval = time.Minute
-	// crowdedExpiry replaces Limits.Expiry for a user who has nine tenths of Limits.IDs. Some
+	// crowdedExpiry replaces Limits.Expiry for a tenant whose IDs leave it little memory. Some
 	// applications, such as Flink, use a new ID for each transaction.
 	crowdedExpiry = time.Hour
 	// maxWrites limits the concurrent writes of the background work.
@@ -104,7 +105,7 @@ func (c *coordinator) expire(ctx context.Context) {
 	c.ids.each(func(e *entry) {
 		r := e.record
 		expiry := limits.Expiry
-		if 10*c.ids.usage[owner{e.key.tenant, string(r.User)}].ids >= 9*limits.IDs {
+		if a := c.ids.accounts.Of(e.key.tenant.name); 9*a.Room(account.Transactions) <= a.Held(account.Transactions) {
 			expiry = min(expiry, crowdedExpiry)
 		}
 		if !unfinished(r) && (now.Sub(time.UnixMilli(r.Updated)) > expiry || userDeleted(state, r) || tenantDeleted(state, e.key.tenant)) {

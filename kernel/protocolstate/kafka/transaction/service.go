@@ -40,7 +40,6 @@ func IsTransactional(producerID int64) bool { return producerID/firstProducerID 
 type Limits struct {
 	Timeout time.Duration // the longest that a producer may ask for; default 15 minutes
 	Expiry  time.Duration // of an unused ID; default 7 days
-	IDs     int           // of one user in a tenant; default 100,000
 }
 
 // Config configures a Service.
@@ -75,7 +74,6 @@ type Service struct {
 func New(cfg Config) *Service {
 	cfg.Limits.Timeout = cmp.Or(cfg.Limits.Timeout, 15*time.Minute)
 	cfg.Limits.Expiry = cmp.Or(cfg.Limits.Expiry, 7*24*time.Hour)
-	cfg.Limits.IDs = cmp.Or(cfg.Limits.IDs, 100_000)
 	s := &Service{cfg: cfg}
 	s.abortLog = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 20, Period: time.Minute})
 	s.coordinators = leader.NewTerms(cfg.Host, leader.TermConfig[*coordinator]{Open: s.open, Run: (*coordinator).run})
@@ -86,7 +84,7 @@ func New(cfg Config) *Service {
 func (s *Service) Close() { s.coordinators.Close() }
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *coordinator {
-	c := &coordinator{s: s, leader: l, ids: newTable(), commits: newCommitLock(), loaded: make(chan struct{})}
+	c := &coordinator{s: s, leader: l, ids: newTable(l.Context(), s.cfg.View.Accounts()), commits: newCommitLock(), loaded: make(chan struct{})}
 	s.cfg.Router.Register(ctx, l.Location(), &pb.Transactions_ServiceDesc, c)
 	s.coordinators.Go(func() { s.watchPartitions(l) })
 	return c

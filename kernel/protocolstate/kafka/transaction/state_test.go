@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // subject is one transactional ID with the inputs of its state machine.
@@ -183,15 +184,17 @@ func TestOnlyACommitWritesTheLatestOffsets(t *testing.T) {
 	}
 }
 
-func TestOpenTransactionsOfAUserAreBounded(t *testing.T) {
-	ids := newTable()
-	store := func(id byte, user string, size int) error {
-		e, err := ids.acquire(context.Background(), key{id: string(id)})
+func TestOpenTransactionsOfATenantAreBounded(t *testing.T) {
+	accounts := account.NewLedger()
+	accounts.Of("a").SetQuota(kernel.Quotas{kernel.QuotaMemory: 7 * maxRecordBytes})
+	ids := newTable(t.Context(), accounts)
+	store := func(id byte, tenant string, size int) error {
+		e, err := ids.acquire(context.Background(), key{tenant: tenantKey{name: tenant}, id: string(id)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer ids.release(e)
-		err = ids.stage(e, &pb.Record{User: []byte(user), State: pb.State_ONGOING, Groups: []*pb.Group{{Name: bytes.Repeat([]byte{1}, size)}}}, 100)
+		err = ids.stage(e, &pb.Record{State: pb.State_ONGOING, Groups: []*pb.Group{{Name: bytes.Repeat([]byte{1}, size)}}})
 		ids.settle(e, err == nil)
 		return err
 	}
@@ -202,10 +205,10 @@ func TestOpenTransactionsOfAUserAreBounded(t *testing.T) {
 	for store(stored, "a", maxRecordBytes-100) == nil {
 		stored++
 	}
-	if want := maxUserBytes / maxRecordBytes; int(stored) != want || ids.len() != want {
+	if want := 3; int(stored) != want || ids.len() != want {
 		t.Errorf("stored %d transactions in %d entries, want %d", stored, ids.len(), want)
 	}
 	if err := store(stored, "b", maxRecordBytes-100); err != nil {
-		t.Errorf("transaction of another user: %v", err)
+		t.Errorf("transaction of another tenant: %v", err)
 	}
 }

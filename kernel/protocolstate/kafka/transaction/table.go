@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 const (
@@ -17,8 +18,8 @@ const (
 
 	// maxRecordBytes limits the partitions and offsets of one transaction.
 	maxRecordBytes = 4 << 20
-	// maxUserBytes limits those of all open transactions of a user in a tenant.
-	maxUserBytes = 64 << 20
+	// idBytes is the estimated memory of a transactional ID without its record.
+	idBytes = 640
 )
 
 // tenantKey names one incarnation of a tenant.
@@ -62,25 +63,21 @@ type entry struct {
 	unsaved bool          // the stored record does not show that the markers are written
 }
 
-// owner is a user in a tenant.
-type owner struct {
-	tenant tenantKey
-	user   string
-}
-
-// usage is what the limits of an owner count.
-type usage struct{ ids, bytes int }
-
 // table holds the transactional IDs of a data group. It is safe for concurrent use.
 type table struct {
-	mu      sync.Mutex
-	entries map[key]*entry
-	active  map[*entry]struct{} // unfinished, staged or unsaved
-	usage   map[owner]usage     // of the staged record, if an entry has one
+	mu       sync.Mutex
+	entries  map[key]*entry
+	active   map[*entry]struct{} // unfinished, staged or unsaved
+	accounts *account.Ledger
+	memory   *account.Charges // of the staged record, if an entry has one
 }
 
-func newTable() *table {
-	return &table{entries: make(map[key]*entry), active: make(map[*entry]struct{}), usage: make(map[owner]usage)}
+// newTable returns a table that is charged to the tenants until ctx ends.
+func newTable(ctx context.Context, accounts *account.Ledger) *table {
+	return &table{
+		entries: make(map[key]*entry), active: make(map[*entry]struct{}),
+		accounts: accounts, memory: accounts.Until(ctx, account.Transactions),
+	}
 }
 
 // acquire waits for the turn to change an ID, which need not exist. The caller must call release.
@@ -134,43 +131,38 @@ func (t *table) find(k key) *pb.Record {
 	return nil
 }
 
-// count adds a record, which may be nil, to its owner's usage n times. The caller holds mu.
-func (t *table) count(k key, r *pb.Record, n int) {
+// recordBytes estimates the memory of an ID with a record, or returns 0 if that is nil. A decoded
+// record is larger than its encoding.
+func recordBytes(k key, r *pb.Record) int64 {
 	if r == nil {
-		return
+		return 0
 	}
-	o := owner{k.tenant, string(r.User)}
-	u := t.usage[o]
-	u.ids += n
-	if unfinished(r) {
-		u.bytes += n * proto.Size(r)
-	}
-	if u.ids == 0 {
-		delete(t.usage, o)
-	} else {
-		t.usage[o] = u
-	}
+	return int64(idBytes + len(k.id) + 2*proto.Size(r))
 }
+
+// count charges a record, which may be nil, to its tenant n times. The caller holds mu.
+func (t *table) count(k key, r *pb.Record, n int64) { t.memory.Add(k.tenant.name, n*recordBytes(k, r)) }
 
 // stage announces the next record of an entry, unless it exceeds a limit. The caller must call
 // settle, also after an error.
-func (t *table) stage(e *entry, next *pb.Record, maxIDs int) error {
+func (t *table) stage(e *entry, next *pb.Record) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	var refusal error
+	if e.record == nil || next.State == pb.State_ONGOING { // a transaction can always end
+		refusal = t.accounts.Of(e.key.tenant.name).Admit(account.Transactions, recordBytes(e.key, next)-recordBytes(e.key, e.record))
+	}
 	t.count(e.key, e.record, -1)
 	t.count(e.key, next, 1)
 	e.staged = next
 	t.active[e] = struct{}{}
-	u := t.usage[owner{e.key.tenant, string(next.User)}]
 	switch {
-	case e.record == nil && u.ids > maxIDs:
-		return kernel.Errorf(kernel.CodeLimit, Kind, e.key.id, "user '%s' has %d transactional IDs (kafka.max_transactional_ids)", next.User, maxIDs)
 	case next.State != pb.State_ONGOING:
-		return nil
+		return refusal
 	case proto.Size(next) > maxRecordBytes:
 		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the transaction exceed %d MiB", maxRecordBytes>>20)
-	case u.bytes > maxUserBytes:
-		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "the partitions and offsets of the user's open transactions exceed %d MiB", maxUserBytes>>20)
+	case refusal != nil: // unlike CodeLimit, this lets the producer abort and go on
+		return kernel.Errorf(kernel.CodeTooLarge, Kind, e.key.id, "%v", refusal)
 	}
 	return nil
 }

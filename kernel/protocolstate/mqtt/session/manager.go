@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -69,7 +70,7 @@ type entry struct {
 
 func (s *Service) newManager(ctx context.Context, l *leader.Leader) *manager {
 	m := &manager{
-		Service: s, leader: l, store: l.Store(), inboxes: s.cfg.Inboxes.At(l), tally: newTally(),
+		Service: s, leader: l, store: l.Store(), inboxes: s.cfg.Inboxes.At(l), tally: newTally(s.cfg.View.Accounts().Until(l.Context(), account.Subscriptions)),
 		ready: make(chan struct{}), counted: make(chan struct{}), offlineCommits: make(chan struct{}, maxOfflineCommits),
 		impatient: make(chan struct{}), entries: make(map[name]*entry), unsettled: make(map[name]struct{}),
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
 // The limits of a tenant or user apply to all data groups together. A node knows the counts of the
@@ -116,6 +117,15 @@ type estimate struct {
 // after which the call may be repeated.
 func (r *record) admit(ctx context.Context, what resource, owner string, n int64) (admitted int64, err error) {
 	m := r.m
+	size := int64(storedSessionBytes)
+	if what == resourceSubscriptions {
+		size = storedSubscriptionBytes
+	}
+	if t, ok := m.cfg.View.Tenant(r.tenant); ok {
+		if err := t.Account().Admit(account.Subscriptions, n*size); err != nil {
+			return 0, err
+		}
+	}
 	m.awaitCount()
 	quotas := m.appendQuotas(make([]quota, 0, 2), what, r.tenant, owner)
 	m.tallyMu.Lock()

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -208,6 +209,7 @@ func roundLength(specs []Spec) int {
 // prepare returns the changes that are valid, permitted and within the limits.
 func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
 	count, bytes := h.subs.len(), h.filterBytes
+	var memory int64 // of the round's new subscriptions outside the inbox
 	h.watchOverlaps(specs)
 	round = make([]change, 0, len(specs))
 	for i := range specs {
@@ -216,6 +218,10 @@ func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
 		next, err := h.newSubscription(specs[i].Subscription, old)
 		if err == nil && old == nil {
 			err = h.checkLimits(next, count+1, bytes+len(filter))
+			if err == nil && !next.inbox {
+				memory += transient.SubscriptionBytes(filter)
+				err = h.client.Tenant().Account().Admit(account.Subscriptions, memory)
+			}
 			if err == nil {
 				err = h.admitOverlap(next)
 			}

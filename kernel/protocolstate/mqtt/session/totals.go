@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -58,6 +59,7 @@ type tally struct {
 	users     map[string]counts
 	processes map[kernel.ProcessID]int64 // attachments
 	released  map[string]*sessionpb.Released
+	memory    *account.Charges
 }
 
 type tenantTally struct {
@@ -66,8 +68,18 @@ type tenantTally struct {
 	slots        [metacache.SlotCount]int32 // records
 }
 
-func newTally() *tally {
-	return &tally{tenants: make(map[string]*tenantTally), users: make(map[string]counts), processes: make(map[kernel.ProcessID]int64)}
+// The estimated memory of stored sessions and subscriptions, in bytes. Most of their state is on disk.
+const (
+	storedSessionBytes      = 256
+	storedSubscriptionBytes = 128
+)
+
+func (c counts) bytes() int64 {
+	return c.records*storedSessionBytes + c.subscriptions*storedSubscriptionBytes
+}
+
+func newTally(memory *account.Charges) *tally {
+	return &tally{memory: memory, tenants: make(map[string]*tenantTally), users: make(map[string]counts), processes: make(map[kernel.ProcessID]int64)}
 }
 
 // add adds sign times a session's share.
@@ -81,6 +93,7 @@ func (t *tally) add(n name, s share, sign int64) {
 		t.tenants[n.tenant] = tenant
 	}
 	tenant.add(s.counts, sign)
+	t.memory.Add(n.tenant, sign*s.bytes())
 	tenant.maxConnected = max(tenant.maxConnected, tenant.connected)
 	tenant.slots[metacache.SlotOf(n.clientID)] += int32(sign)
 	user := t.users[s.owner]

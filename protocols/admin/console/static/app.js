@@ -15,6 +15,7 @@ import { Retained, Session, Sessions } from "./pages/mqtt.js";
 import { Overview } from "./pages/overview.js";
 import { Policies } from "./pages/policies.js";
 import { Queues, Topics } from "./pages/queues.js";
+import { Memory } from "./pages/memory.js";
 import { Quotas } from "./pages/quotas.js";
 import { RouteTest } from "./pages/route-test.js";
 import { Routes } from "./pages/routes.js";
@@ -51,6 +52,7 @@ const sections = {
     { segment: "vhosts", title: "Virtual hosts", icon: "boxes", list: VirtualHosts, role: "administrator" },
     { segment: "policies", title: "Policies", icon: "sliders-horizontal", list: Policies },
     { segment: "quotas", title: "Quotas", icon: "pause", list: Quotas },
+    { segment: "memory", title: "Memory", icon: "pause", list: Memory },
     { segment: "definitions", title: "Definitions", icon: "file-braces", list: Definitions, role: "administrator" },
     { segment: "cluster", title: "Cluster", icon: "server", list: Cluster, role: "monitoring" },
   ],

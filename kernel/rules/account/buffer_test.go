@@ -1,4 +1,4 @@
-package listener
+package account
 
 import (
 	"testing"
@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-func TestMemory(t *testing.T) {
+func TestBuffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(100)
+		m := (&Pool{Limit: 100}).Of(nil)
 		begin := time.Now()
 		if !m.Take(500, time.Second, nil) {
 			t.Error("an unused budget refused a request")
@@ -34,7 +34,7 @@ func TestMemory(t *testing.T) {
 		if m.Used() != 100 || m.Over() {
 			t.Errorf("%d used, over %v", m.Used(), m.Over())
 		}
-		var none *Memory
+		var none *Buffer
 		none.Add(5)
 		if !none.Take(1<<40, 0, nil) || none.Over() {
 			t.Error("a nil Memory enforced a limit")
