@@ -135,6 +135,7 @@ simulate: ## simulate SEEDS cluster histories (default 200000) and STREAMS strea
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
+	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 1h -v -run HostileTenantInACluster ./integration/pressure
 
 .PHONY: test-tiered
 test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)

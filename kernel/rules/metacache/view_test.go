@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -27,7 +28,7 @@ func dump(v *View) string {
 	var b strings.Builder
 	for _, t := range v.Tenants() {
 		table := t.Table()
-		fmt.Fprintln(&b, t.Name(), t.Home(), t.Created(), table.Len(), table.Queues(), table.Provisional(), table.Bindings())
+		fmt.Fprintln(&b, t.Name(), t.Home(), t.Created(), table.Len(), table.Queues(), table.Provisional(), table.Bindings(), t.Account().Held(account.Catalog))
 		v.State().TopicsOf(t.Name(), func(topic *kernel.Topic) {
 			rt, _ := table.TopicByID(topic.ID)
 			fmt.Fprintf(&b, "%p %d %v\n", rt.Topic, rt.Created, rt.Subscribed)
