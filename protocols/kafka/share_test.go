@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -25,7 +26,7 @@ func TestParseOffsetResetByDuration(t *testing.T) {
 }
 
 func TestShareMembersExpire(t *testing.T) {
-	var s shareMembers
+	s := shareMembers{accounts: account.NewLedger()}
 	key, now := coordinator.Key{Group: "g"}, time.Now()
 	epoch, _ := s.put(key, shareMember{id: "m", expires: now.Add(time.Minute)}, true, now)
 	if _, err := s.member(key, "m", epoch, now.Add(time.Minute)); err != nil {
@@ -34,7 +35,7 @@ func TestShareMembersExpire(t *testing.T) {
 	if _, err := s.member(key, "m", epoch, now.Add(2*time.Minute)); err != kerr.UnknownMemberID {
 		t.Errorf("after the session timeout: got %v, want UNKNOWN_MEMBER_ID", err)
 	}
-	if len(s.groups) != 0 || s.bytes != 0 {
-		t.Errorf("%d groups and %d bytes are left, want none", len(s.groups), s.bytes)
+	if len(s.groups) != 0 || s.accounts.Of(key.Tenant).Held(account.Groups) != 0 {
+		t.Errorf("%d groups and %d bytes are left, want none", len(s.groups), s.accounts.Of(key.Tenant).Held(account.Groups))
 	}
 }

@@ -137,13 +137,14 @@ func TestBadBindings(t *testing.T) {
 	}
 }
 
-func TestExchangeLimit(t *testing.T) {
-	b := brokertest.Open(t, t.TempDir(), func(cfg *broker.Config) { cfg.Limits.Topology.Exchanges = 6 })
+func TestExistingExchangeIsDeclaredWithoutMemory(t *testing.T) {
+	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
 	x := kernel.Exchange{Name: "x", Type: kernel.Direct}
 	if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 		t.Fatal(err)
 	}
+	c.Tenant().Account().SetQuota(kernel.Quotas{kernel.QuotaMemory: 0})
 	if err := c.DeclareExchange(brokertest.Soon(t), x); err != nil {
 		t.Error(err)
 	}

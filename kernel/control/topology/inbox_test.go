@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -37,18 +36,14 @@ func TestInboxTopicLifetime(t *testing.T) {
 	}
 }
 
-func TestInboxTopicIsOutsideTopicLimit(t *testing.T) {
-	for _, inboxFirst := range []bool{true, false} {
-		b := brokertest.Open(t, t.TempDir(), func(cfg *broker.Config) { cfg.Limits.Topology.Topics = 1 })
-		c := brokertest.Connect(t, b)
-		if !inboxFirst {
-			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "orders", Durable: true})
-		}
-		_, _, err := b.Topology.SetInboxFilters(brokertest.Soon(t), "/", 1, []string{"#"}, leads)
-		brokertest.Must(t, err)
-		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "orders", Durable: true})
-		if got := c.Topics(); len(got) != 1 {
-			t.Errorf("the client sees %d topics, want only the queue", len(got))
-		}
+func TestInboxTopicIsOutsideMemoryQuota(t *testing.T) {
+	b := brokertest.Open(t, t.TempDir())
+	c := brokertest.Connect(t, b)
+	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "orders", Durable: true})
+	c.Tenant().Account().SetQuota(kernel.Quotas{kernel.QuotaMemory: 0})
+	_, _, err := b.Topology.SetInboxFilters(brokertest.Soon(t), "/", 1, []string{"#"}, leads)
+	brokertest.Must(t, err)
+	if got := c.Topics(); len(got) != 1 {
+		t.Errorf("the client sees %d topics, want only the queue", len(got))
 	}
 }

@@ -84,7 +84,7 @@ func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
 	m.Check(a)
 	use.live = 90 << 20
 	m.Check(a)
-	if got := memoryReason(a.used.Load(), a.limit.Load()); !strings.HasPrefix(got, "90 MiB") {
+	if got := a.memoryReason(); !strings.HasPrefix(got, "90 MiB") {
 		t.Error(got)
 	}
 }

@@ -278,7 +278,7 @@ func TestNoPartitionEverHasTwoOwners(t *testing.T) {
 func FuzzConsumerMetadata(f *testing.F) {
 	g := newConsumerGroup(&Limits{Members: 9, GroupBytes: 1 << 20}, &outbox{})
 	for _, id := range []string{"a", "b"} {
-		g.renew(&ConsumerHeartbeat{Member: id, Session: time.Minute, Topics: []Topic{testTopic(0, 4)}}, 1<<20, time.Time{})
+		g.renew(&ConsumerHeartbeat{Member: id, Session: time.Minute, Topics: []Topic{testTopic(0, 4)}}, func(int) bool { return true }, time.Time{})
 	}
 	f.Add(g.appendMetadata(nil)[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -26,7 +26,7 @@ func joinOne(c *Coordinator, id string, session time.Duration) <-chan Joined {
 
 func TestCoordinatorTimers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewCoordinator(Limits{}, nil)
+		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, nil)
 		defer c.Close()
 		started := time.Now()
 		j := <-joinOne(c, "", 10*time.Second)
@@ -56,8 +56,8 @@ func TestCoordinatorTimers(t *testing.T) {
 		if err := c.Commit(key, "", "", -1); err != OK {
 			t.Errorf("commit outside of a group: %d", err)
 		}
-		if c.bytes != 0 || len(c.timers) != 0 {
-			t.Errorf("%d bytes and %d timers left", c.bytes, len(c.timers))
+		if charged(c) != 0 || len(c.timers) != 0 {
+			t.Errorf("%d bytes and %d timers left", charged(c), len(c.timers))
 		}
 	})
 }
@@ -237,3 +237,6 @@ func checkGroup(t *rapid.T, g *group, unanswered, held int) {
 		t.Fatalf("%d members", len(g.members))
 	}
 }
+
+// charged returns the bytes in the accounts of a coordinator.
+func charged(c *Coordinator) int64 { return c.limits.Accounts.Of("/").Held(account.Groups) }

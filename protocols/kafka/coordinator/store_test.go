@@ -128,10 +128,10 @@ func syncOne(c *Coordinator, j Joined) <-chan Synced {
 func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
-		first := NewCoordinator(Limits{}, s)
+		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		j := oneMember(t, first, 10*time.Second)
 		first.Close()
-		next := NewCoordinator(Limits{}, s)
+		next := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer next.Close()
 		s.set(func() { s.epoch = 2 })
 		next.BeginEpoch("/", 2)
@@ -174,7 +174,7 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		}
 		time.Sleep(next.limits.EmptyRetention + 2*time.Second)
 		synctest.Wait()
-		if len(s.values) != 0 || len(next.groups) != 0 || next.bytes != 0 || len(next.timers) != 0 {
+		if len(s.values) != 0 || len(next.groups) != 0 || charged(next) != 0 || len(next.timers) != 0 {
 			t.Errorf("got %d stored and %d loaded groups, want none", len(s.values), len(next.groups))
 		}
 		s.set(func() { s.calls = 0 })
@@ -188,12 +188,12 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 func TestMemberThatDiedWithTheCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
-		first := NewCoordinator(Limits{}, s)
+		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		oneMember(t, first, 10*time.Second)
 		first.Close()
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		next := NewCoordinator(Limits{}, s)
+		next := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer next.Close()
 		if err := next.Load(t.Context(), groupG); err != OK {
 			t.Fatal(err)
@@ -216,7 +216,7 @@ func TestMemberThatDiedWithTheCoordinator(t *testing.T) {
 func TestFailedSaveUnloadsGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
-		c := NewCoordinator(Limits{}, s)
+		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
 		j := oneMember(t, c, 10*time.Second)
 		stored := bytes.Clone(s.values[groupG])
@@ -230,8 +230,8 @@ func TestFailedSaveUnloadsGroup(t *testing.T) {
 			t.Errorf("got %+v, want Err NotAvailable", got)
 		}
 		synctest.Wait()
-		if !bytes.Equal(s.values[groupG], stored) || len(c.groups) != 0 || c.bytes != 0 {
-			t.Errorf("%d groups, %d bytes", len(c.groups), c.bytes)
+		if !bytes.Equal(s.values[groupG], stored) || len(c.groups) != 0 || charged(c) != 0 {
+			t.Errorf("%d groups, %d bytes", len(c.groups), charged(c))
 		}
 		if err := c.Load(t.Context(), groupG); err != NotAvailable {
 			t.Errorf("load: %d", err)
@@ -259,7 +259,7 @@ func TestFailedSaveUnloadsGroup(t *testing.T) {
 func TestNewEpochReloadsGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
-		c := NewCoordinator(Limits{}, s)
+		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
 		j := oneMember(t, c, 10*time.Second)
 		again := <-joinOne(c, j.Member, 10*time.Second)
@@ -287,8 +287,8 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 			t.Error("an earlier or repeated epoch unloaded the group")
 		}
 		c.EndEpoch("/", 1)
-		if n := len(c.groups) + len(c.absent) + len(c.loads); n != 0 || c.bytes != 0 {
-			t.Errorf("after the epoch: %d groups of %d bytes, want none", n, c.bytes)
+		if n := len(c.groups) + len(c.absent) + len(c.loads); n != 0 || charged(c) != 0 {
+			t.Errorf("after the epoch: %d groups of %d bytes, want none", n, charged(c))
 		}
 	})
 }
@@ -298,7 +298,7 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 func TestMetadataDeletionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
-		c := NewCoordinator(Limits{}, s)
+		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
 		j := oneMember(t, c, 10*time.Second)
 		synctest.Wait()
@@ -347,7 +347,7 @@ func TestUnreadableMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		s.values[groupG] = []byte{99}
-		c := NewCoordinator(Limits{}, s)
+		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		defer c.Close()
 		if err := c.Load(t.Context(), groupG); err != OK {
 			t.Fatal(err)
@@ -364,7 +364,7 @@ func TestUnreadableMetadata(t *testing.T) {
 func TestLoadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
-		first := NewCoordinator(Limits{}, s)
+		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		oneMember(t, first, 10*time.Second)
 		first.Close()
 		accounts := account.NewLedger()
@@ -384,7 +384,7 @@ func TestLoadsAreBounded(t *testing.T) {
 		if left := accounts.List(); len(left) != 0 {
 			t.Errorf("accounts after Close: got %v, want none", left)
 		}
-		c := NewCoordinator(Limits{}, s)
+		c := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		s.set(func() { s.slow = time.Minute })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -404,7 +404,7 @@ func TestEmptyGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
 		s.offsets = true
-		first := NewCoordinator(Limits{}, s)
+		first := NewCoordinator(Limits{Accounts: account.NewLedger()}, s)
 		j := oneMember(t, first, 10*time.Second)
 		if err := first.Delete(t.Context(), groupG); err != NonEmpty {
 			t.Errorf("Delete with a member = %d, want NonEmpty", err)
