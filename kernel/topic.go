@@ -143,6 +143,9 @@ type Topic struct {
 	// Fetched is set on a topic without Log once a Kafka consumer has read it or committed an
 	// offset in it. No consumer group reads a topic that has neither flag.
 	Fetched bool
+	// Transactional is set before the first Kafka transaction writes to the topic. The leaders of its
+	// partitions then forward records to the MQTT subscribers of its name, in the order of the log.
+	Transactional bool
 	// QueueDeleted is set once the topic has outlived a queue of its name. Later ones start at the
 	// end of the log.
 	QueueDeleted bool

@@ -21,6 +21,8 @@ var transactionCases = []struct {
 }{
 	{"AllConsumersSeeOnlyCommitted", testAllConsumersSeeOnlyCommitted},
 	{"OpenTransactionHoldsUpQueueOnly", testOpenTransactionHoldsUpQueueOnly},
+	{"SubscribersGetWritesInLogOrder", testSubscribersGetWritesInLogOrder},
+	{"DepthAndPurgeCoverMessagesBehindTransaction", testDepthAndPurgeCoverMessagesBehindTransaction},
 }
 
 func TestTransactionVisibilityOnOneNode(t *testing.T) {
@@ -188,5 +190,60 @@ func testOpenTransactionHoldsUpQueueOnly(t *testing.T, at, backend harness.Addre
 	}
 	if n, err := ch.QueuePurge("held", false); n != 1 || err != nil {
 		t.Errorf("queue.purge = %d, %v, want 1", n, err)
+	}
+}
+
+func testSubscribersGetWritesInLogOrder(t *testing.T, at, backend harness.Addresses) {
+	ch := channelAs(t, at, "guest")
+	harness.Declare(t, ch, "state")
+	harness.Must(t, ch.QueueBind("state", "bound", "amq.direct", false, nil))
+	readers := map[string]valueReader{
+		"clean session":      mqttValues(t, at, true, "state"),
+		"persistent session": mqttValues(t, backend, false, "state"),
+		"$share":             mqttValues(t, at, false, "$share/g/state"),
+	}
+	first := backend.DialKafka(t, kgo.TransactionalID("state-1"))
+	second := backend.DialKafka(t, kgo.TransactionalID("state-2"))
+	topics := []string{"state"}
+	beginTransaction(t, first, topics, "1")
+	harness.PublishConfirmed(t, ch, "", "state", amqp.Publishing{Body: []byte("2")})
+	harness.Must(t, at.DialKafka(t).ProduceSync(within(t), &kgo.Record{Topic: "state", Value: []byte("3")}).FirstErr())
+	beginTransaction(t, second, topics, "4")
+	harness.Must(t, second.EndTransaction(within(t), kgo.TryCommit))
+	beginTransaction(t, second, topics, "aborted")
+	harness.PublishConfirmed(t, ch, "amq.direct", "bound", amqp.Publishing{Body: []byte("5")})
+	harness.Must(t, first.EndTransaction(within(t), kgo.TryCommit))
+	harness.Must(t, second.EndTransaction(within(t), kgo.TryAbort))
+	harness.PublishConfirmed(t, ch, "", "state", amqp.Publishing{Body: []byte("6")})
+	for name, next := range readers {
+		for want := 1; want <= 6; want++ {
+			if got := next(); got != fmt.Sprint(want) {
+				t.Fatalf("%s: got %q, want %d", name, got, want)
+			}
+		}
+	}
+}
+
+func testDepthAndPurgeCoverMessagesBehindTransaction(t *testing.T, at, backend harness.Addresses) {
+	slow.Skip(t)
+	ch := channelAs(t, at, "guest")
+	harness.Declare(t, ch, "behind")
+	k := backend.DialKafka(t, kgo.TransactionalID("behind"))
+	beginTransaction(t, k, []string{"behind"}, "open")
+	if n, err := ch.QueuePurge("behind", false); n != 0 || err != nil {
+		t.Fatalf("queue.purge with nothing behind the transaction = %d, %v, want 0", n, err)
+	}
+	for range 2 {
+		harness.PublishConfirmed(t, ch, "", "behind", amqp.Publishing{})
+	}
+	if n := ready(t, ch, "behind"); n != 2 {
+		t.Errorf("depth = %d, want 2", n)
+	}
+	if _, err := channelAs(t, at, "guest").QueuePurge("behind", false); err == nil || !strings.Contains(err.Error(), "open Kafka transaction") {
+		t.Errorf("queue.purge = %v, want a refusal that names the cause", err)
+	}
+	harness.Must(t, k.EndTransaction(within(t), kgo.TryAbort))
+	if n, err := ch.QueuePurge("behind", false); n != 2 || err != nil {
+		t.Errorf("queue.purge after the abort = %d, %v, want 2", n, err)
 	}
 }

@@ -167,7 +167,12 @@ func (b *Broker) startServices() {
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,
 		Audit: cfg.Audit,
 	})
-	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Logger: b.log})
+	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
+		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Logger: b.log,
+		WriteOffsets: func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error {
+			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // it is created below
+		},
+	})
 	b.Topology = topology.New(topology.Config{
 		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
 		Audit:            cfg.Audit,

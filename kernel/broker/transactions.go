@@ -40,6 +40,17 @@ func (c *Conn) AddToTransaction(ctx context.Context, id string, p transaction.Pr
 	if err != nil {
 		return datagroup.Transaction{}, err
 	}
+	var unmarked []kernel.TopicID
+	for _, part := range partitions {
+		if t, ok := c.TopicByID(part.Topic); ok && !t.Transactional && !slices.Contains(unmarked, t.ID) {
+			unmarked = append(unmarked, t.ID)
+		}
+	}
+	if unmarked != nil {
+		if err := c.MarkTransactional(unmarked); err != nil {
+			return datagroup.Transaction{}, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		}
+	}
 	return c.b.Transactions.AddPartitions(ctx, by, partitions, verify)
 }
 

@@ -39,6 +39,10 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 	if len(msg.Names) < len(names) {
 		msg.Names = append([]byte(nil), names...)
 	}
+	for i := range a.Forward {
+		msg.Forward = append(msg.Forward, a.Forward[i][:])
+		size += len(a.Forward[i])
+	}
 	if t := &a.Transaction; t.Number != 0 {
 		msg.TransactionNumber = t.Number
 		msg.TransactionalId = []byte(t.ID)
@@ -89,6 +93,9 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 			d.encodedNames = append(d.encodedNames[:0], msg.Names...)
 		}
 		a.Names = d.names
+	}
+	for _, id := range msg.Forward {
+		a.Forward = append(a.Forward, kernelpb.TopicID(id))
 	}
 	if msg.TransactionNumber != 0 {
 		a.Transaction = Transaction{ID: string(msg.TransactionalId), Number: msg.TransactionNumber}

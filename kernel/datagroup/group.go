@@ -79,6 +79,9 @@ type Append struct {
 	Batch []byte
 	// Transaction is set if Batch is transactional. There is then one target.
 	Transaction Transaction
+	// Forward lists the topics whose partitions among the targets keep the Record or Batch for the MQTT
+	// subscribers of their names. The writer must be allowed to reach those. The slice is immutable.
+	Forward []kernel.TopicID
 	// Key applies to a Record. Its ID also applies to a Batch without a producer ID.
 	Key  kernel.IdempotencyKey
 	Puts []kernel.KV

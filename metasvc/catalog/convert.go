@@ -234,7 +234,7 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 	m := &pb.Topic{
 		Id: v.ID[:], Tenant: []byte(v.Tenant), Name: []byte(v.Name), Kind: uint32(v.Kind), Partitions: v.Partitions,
 		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated,
-		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted,
+		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted, Transactional: v.Transactional,
 		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread, Filters: v.Filters,
 	}
 	if !v.ExpiresAt.IsZero() {
@@ -250,7 +250,7 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 	v := kernel.Topic{
 		ID: kernelpb.TopicID(m.Id), Tenant: string(m.Tenant), Name: string(m.Name), Kind: kernel.TopicKind(m.Kind),
 		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
-		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted,
+		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted, Transactional: m.Transactional,
 		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
 		Filters: m.Filters,
 	}

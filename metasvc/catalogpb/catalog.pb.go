@@ -1452,6 +1452,7 @@ type Topic struct {
 	Fetched       bool                   `protobuf:"varint,20,opt,name=fetched,proto3" json:"fetched,omitempty"`
 	QueueDeleted  bool                   `protobuf:"varint,21,opt,name=queue_deleted,json=queueDeleted,proto3" json:"queue_deleted,omitempty"`
 	Filters       []string               `protobuf:"bytes,22,rep,name=filters,proto3" json:"filters,omitempty"` // of an inbox topic, sorted
+	Transactional bool                   `protobuf:"varint,23,opt,name=transactional,proto3" json:"transactional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1617,6 +1618,13 @@ func (x *Topic) GetFilters() []string {
 		return x.Filters
 	}
 	return nil
+}
+
+func (x *Topic) GetTransactional() bool {
+	if x != nil {
+		return x.Transactional
+	}
+	return false
 }
 
 type Retention struct {
@@ -3379,7 +3387,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vto_exchange\x18\x04 \x01(\bR\n" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
-	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xb6\x04\n" +
+	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xdc\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -3404,7 +3412,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x06spread\x18\x10 \x03(\rR\x06spread\x12\x18\n" +
 	"\afetched\x18\x14 \x01(\bR\afetched\x12#\n" +
 	"\rqueue_deleted\x18\x15 \x01(\bR\fqueueDeleted\x12\x18\n" +
-	"\afilters\x18\x16 \x03(\tR\afilters\"\x7f\n" +
+	"\afilters\x18\x16 \x03(\tR\afilters\x12$\n" +
+	"\rtransactional\x18\x17 \x01(\bR\rtransactional\"\x7f\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +

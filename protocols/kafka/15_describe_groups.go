@@ -70,7 +70,7 @@ func (c *conn) describeGroup(name string) (d coordinator.Description, code int16
 	switch offsets, err := c.committedOffsets(name); {
 	case err != nil:
 		return d, groupCode(err)
-	case len(offsets) == 0:
+	case len(offsets) == 0 && !c.hasPendingOffsets(name):
 		return d, kerr.GroupIDNotFound.Code
 	}
 	d.State = coordinator.Empty

@@ -59,6 +59,14 @@ func (c *conn) committedOffsets(name string) ([]consumergroup.Offset, error) {
 	return c.client.offsets.Offsets(ctx, name)
 }
 
+// hasPendingOffsets reports whether an open transaction is known to hold offsets of a group.
+func (c *conn) hasPendingOffsets(name string) bool {
+	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
+	defer cancel()
+	pending, _ := c.client.transactions.PendingOffsets(ctx, name)
+	return len(pending) > 0
+}
+
 // groupKey returns the key of a group in the connection's tenant.
 func (c *conn) groupKey(name string) coordinator.Key {
 	return coordinator.Key{Tenant: c.client.Identity().Tenant, Group: name}

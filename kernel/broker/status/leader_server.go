@@ -102,6 +102,7 @@ func newProgress(progress []store.Progress) (list []*datagrouppb.Progress) {
 // counts returns the counters of a share group, including those of its replay consumers.
 func (v *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
 	store := v.l.Store()
+	waiting := store.BehindTransactions(topic.ID)
 	ready, held, consumers, delivered, settled := store.Stats(id)
 	readers, replayed, replaySettled := v.l.ReplayStats(id)
 	if addr.IsOwn() && topic.Queue != nil && topic.Queue.Type == kernel.Stream {
@@ -111,7 +112,7 @@ func (v *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddre
 	activity := store.Activity(id)
 	delayed := min(store.Delayed(id), held)
 	return counts{
-		statuspb.Ready: ready, statuspb.Unacked: held - delayed, statuspb.Delayed: delayed, statuspb.Published: int64(store.Published(topic.ID)),
+		statuspb.Ready: ready + waiting, statuspb.Unacked: held - delayed, statuspb.Delayed: delayed, statuspb.Published: int64(store.Published(topic.ID)),
 		statuspb.Delivered: int64(delivered + replayed), statuspb.Settled: int64(settled + replaySettled),
 		statuspb.Redelivered: int64(activity.Redelivered), statuspb.Saturated: int64(activity.Saturated),
 	}, consumers + readers
@@ -167,7 +168,7 @@ func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 			continue
 		}
 		ready, held, consumers, _, _ := store.Stats(g.ID)
-		sum.Ready = sum.Ready + ready
+		sum.Ready += ready + store.BehindTransactions(g.Spec.Topic)
 		delayed := min(store.Delayed(g.ID), held)
 		sum.Unacked += held - delayed
 		sum.Delayed += delayed

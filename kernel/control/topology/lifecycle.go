@@ -215,6 +215,21 @@ func (c *Client) KeepAsLog(name string) error {
 	})
 }
 
+// MarkTransactional sets kernel.Topic.Transactional. It ignores missing topics. The caller checks
+// permissions.
+func (c *Client) MarkTransactional(ids []kernel.TopicID) error {
+	ctx, cancel := context.WithTimeout(c.s.ctx, syncTimeout)
+	defer cancel()
+	return updateEach(ctx, c.s, c.tenant, ids, func(ch *change, id kernel.TopicID) {
+		if t, ok := ch.state.TopicByID(id); ok && !t.Transactional {
+			ch.lock(lockTopic, t.Name)
+			next := *t
+			next.Transactional = true
+			ch.add(catalog.PutTopic{Topic: next})
+		}
+	})
+}
+
 // NeedsFetchMark reports whether MarkFetched would change t.
 func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched && durable(t) }
 

@@ -3,6 +3,7 @@ package topology
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -16,7 +17,7 @@ import (
 type QueueInfo struct {
 	Name      string
 	Type      kernel.QueueType // Classic if undeclared
-	Ready     int64            // records available to consumers
+	Ready     int64            // records available to consumers, or behind an open transaction
 	Held      int64            // delivered and not settled
 	Consumers int              // without pull consumers
 }
@@ -161,25 +162,55 @@ func (c *Client) withQueue(name string, fn func(context.Context, shareGroup) err
 }
 
 // PurgeQueue discards the ready records of a queue's group and returns their number. They stay
-// readable until retention deletes them.
+// readable until retention deletes them. If messages wait behind a Kafka transaction that does not
+// end within purgeWait, it discards nothing and returns CodePrecondition.
 func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err error) {
 	err = c.withQueue(name, func(ctx context.Context, g shareGroup) error {
 		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
 		}
-		progress, err := c.s.ops(g).Progress(ctx, g.ref())
+		below, err := c.purgeLimits(ctx, name, g)
 		if err != nil {
 			return err
 		}
-		req := &datagrouppb.PurgeRequest{Group: g.ref(), Below: make(map[int32]int64)}
-		for _, p := range progress.Partitions {
-			req.Below[p.Partition] = p.End
-		}
-		resp, err := c.s.ops(g).Purge(ctx, req)
+		resp, err := c.s.ops(g).Purge(ctx, &datagrouppb.PurgeRequest{Group: g.ref(), Below: below})
 		purged = resp.GetPurged()
 		return c.Audited("queue.purge", name, err)
 	})
 	return purged, err
+}
+
+// purgeWait is how long a purge waits for the transactions that have messages behind them, and
+// purgePoll how often it looks.
+const (
+	purgeWait = 2 * time.Second
+	purgePoll = 20 * time.Millisecond
+)
+
+// purgeLimits returns, by partition, stable offsets below which lie all messages that were
+// confirmed before the call.
+func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (map[int32]int64, error) {
+	below := make(map[int32]int64)
+	for deadline := time.Now().Add(purgeWait); ; {
+		progress, err := c.s.ops(g).Progress(ctx, g.ref())
+		if err != nil {
+			return nil, err
+		}
+		stable := true
+		for _, p := range progress.Partitions {
+			if _, ok := below[p.Partition]; !ok {
+				below[p.Partition] = max(p.End, p.WaitingEnd)
+			}
+			stable = stable && p.End >= below[p.Partition]
+		}
+		if stable {
+			return below, nil
+		}
+		if time.Now().After(deadline) || !kernel.Sleep(ctx, purgePoll) {
+			return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
+				"queue '%s' in vhost '%s' has messages behind an open Kafka transaction; end or abort it first", name, c.tenant.Name())
+		}
+	}
 }
 
 // RewindGroup moves a queue's position in all partitions, backward or forward. Earlier

@@ -736,6 +736,7 @@ type Progress struct {
 	End           int64                  `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`     // the next offset to be assigned
 	Floor         int64                  `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"` // all records below it are settled
 	Unsettled     int64                  `protobuf:"varint,5,opt,name=unsettled,proto3" json:"unsettled,omitempty"`
+	WaitingEnd    int64                  `protobuf:"varint,6,opt,name=waiting_end,json=waitingEnd,proto3" json:"waiting_end,omitempty"` // the end of the log if messages wait behind an open transaction, else 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -801,6 +802,13 @@ func (x *Progress) GetFloor() int64 {
 func (x *Progress) GetUnsettled() int64 {
 	if x != nil {
 		return x.Unsettled
+	}
+	return 0
+}
+
+func (x *Progress) GetWaitingEnd() int64 {
+	if x != nil {
+		return x.WaitingEnd
 	}
 	return 0
 }
@@ -2119,13 +2127,15 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x10ProgressResponse\x12;\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1b.trivium.datagroup.ProgressR\n" +
-	"partitions\"\x84\x01\n" +
+	"partitions\"\xa5\x01\n" +
 	"\bProgress\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x14\n" +
 	"\x05floor\x18\x04 \x01(\x03R\x05floor\x12\x1c\n" +
-	"\tunsettled\x18\x05 \x01(\x03R\tunsettled\"|\n" +
+	"\tunsettled\x18\x05 \x01(\x03R\tunsettled\x12\x1f\n" +
+	"\vwaiting_end\x18\x06 \x01(\x03R\n" +
+	"waitingEnd\"|\n" +
 	"\rStatesRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x18\n" +

@@ -274,7 +274,8 @@ type Append struct {
 	Key               *IdempotencyKey `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
 	Puts              []*AppendPut    `protobuf:"bytes,6,rep,name=puts,proto3" json:"puts,omitempty"`
 	More              bool            `protobuf:"varint,7,opt,name=more,proto3" json:"more,omitempty"`
-	Names             []byte          `protobuf:"bytes,8,opt,name=names,proto3" json:"names,omitempty"` // see datagroup.AppendNames
+	Names             []byte          `protobuf:"bytes,8,opt,name=names,proto3" json:"names,omitempty"`      // see datagroup.AppendNames
+	Forward           [][]byte        `protobuf:"bytes,29,rep,name=forward,proto3" json:"forward,omitempty"` // topic IDs; see datagroup.Append
 	TransactionNumber uint64          `protobuf:"varint,30,opt,name=transaction_number,json=transactionNumber,proto3" json:"transaction_number,omitempty"`
 	TransactionalId   []byte          `protobuf:"bytes,31,opt,name=transactional_id,json=transactionalId,proto3" json:"transactional_id,omitempty"`
 	unknownFields     protoimpl.UnknownFields
@@ -363,6 +364,13 @@ func (x *Append) GetMore() bool {
 func (x *Append) GetNames() []byte {
 	if x != nil {
 		return x.Names
+	}
+	return nil
+}
+
+func (x *Append) GetForward() [][]byte {
+	if x != nil {
+		return x.Forward
 	}
 	return nil
 }
@@ -1979,7 +1987,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\x06R\x06client\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
-	"\x05floor\x18\x04 \x01(\x04R\x05floor\"\xeb\x02\n" +
+	"\x05floor\x18\x04 \x01(\x04R\x05floor\"\x85\x03\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
 	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +
@@ -1988,7 +1996,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x03key\x18\x05 \x01(\v2!.trivium.datagroup.IdempotencyKeyR\x03key\x120\n" +
 	"\x04puts\x18\x06 \x03(\v2\x1c.trivium.datagroup.AppendPutR\x04puts\x12\x12\n" +
 	"\x04more\x18\a \x01(\bR\x04more\x12\x14\n" +
-	"\x05names\x18\b \x01(\fR\x05names\x12-\n" +
+	"\x05names\x18\b \x01(\fR\x05names\x12\x18\n" +
+	"\aforward\x18\x1d \x03(\fR\aforward\x12-\n" +
 	"\x12transaction_number\x18\x1e \x01(\x04R\x11transactionNumber\x12)\n" +
 	"\x10transactional_id\x18\x1f \x01(\fR\x0ftransactionalId\"W\n" +
 	"\aTargets\x12\x16\n" +

@@ -165,18 +165,35 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 		return l.inboxes.Append(a, r.set, done, token)
 	case a.Transaction.Number != 0:
 		return l.store.AppendTransactional(r.parts[0], a.Batch, store.Transaction(a.Transaction), done, token)
-	case a.Batch != nil && a.Key.ID != kernel.DedupID{}:
-		return l.store.AppendBatchOnce(r.set, a.Batch, a.Key.ID, done, token)
+	}
+	set := r.set
+	if len(a.Forward) > 0 {
+		set = l.forwardingSet(a, r)
+	}
+	switch {
+	case a.Batch != nil && (a.Key.ID != kernel.DedupID{} || len(a.Forward) > 0):
+		return l.store.AppendBatchOnce(set, a.Batch, a.Key.ID, done, token)
 	case a.Batch != nil:
 		return l.store.AppendBatch(r.parts[0], a.Batch, done, token, r.parts[1:]...)
 	case len(a.Puts) > 0:
-		return l.store.AppendWithKV(r.set, a.Record, a.Puts, a.Key, done, token)
+		return l.store.AppendWithKV(set, a.Record, a.Puts, a.Key, done, token)
 	case a.Key != kernel.IdempotencyKey{}:
-		return l.store.AppendIdempotent(r.set, a.Record, a.Key, done, token)
+		return l.store.AppendIdempotent(set, a.Record, a.Key, done, token)
 	case a.More:
-		return l.store.AppendMore(r.set, a.Record, done, token)
+		return l.store.AppendMore(set, a.Record, done, token)
 	}
-	return l.store.Append(r.set, a.Record, done, token)
+	return l.store.Append(set, a.Record, done, token)
+}
+
+// forwardingSet returns the target set of an append with Forward.
+func (l *Leader) forwardingSet(a *datagroup.Append, r *resolved) *store.TargetSet {
+	forward := make([]store.PartitionID, 0, 4)
+	for i, p := range a.Targets.Partitions {
+		if slices.Contains(a.Forward, p.Topic) {
+			forward = append(forward, r.parts[i])
+		}
+	}
+	return l.store.Forwarding(r.set, forward)
 }
 
 // delay queues a copy of an append.

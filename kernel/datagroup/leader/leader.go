@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/singleflight"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
@@ -37,7 +35,7 @@ type Leader struct {
 
 	inboxes Inboxes // nil in an in-memory group; constant once the leader serves
 
-	forwards singleflight.Group // by transaction; see forward
+	forwarding forwarding
 
 	work      ownWork
 	delayed   delayedAppends
@@ -55,6 +53,7 @@ func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64
 	}
 	l.ctx, l.cancel = context.WithCancel(h.ctx)
 	l.reconciler.init()
+	l.forwarding.leader = l
 	return l
 }
 
@@ -83,6 +82,9 @@ func (l *Leader) run() {
 	h.groups.SetLocal(l.ctx, l.location, l)
 	start.Unlock()
 	h.workers.Go(l.collectClaims)
+	if h.forwarder != nil {
+		h.workers.Go(l.forwarding.run)
+	}
 	l.verify()
 	l.mu.Lock()
 	defer l.mu.Unlock()

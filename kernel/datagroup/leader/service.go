@@ -160,7 +160,7 @@ func (s service) Progress(ctx context.Context, ref *datagrouppb.ShareGroup) (*da
 	list, err := s.l.store.Progress(g.id)
 	res := &datagrouppb.ProgressResponse{}
 	for _, p := range list {
-		res.Partitions = append(res.Partitions, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled})
+		res.Partitions = append(res.Partitions, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled, WaitingEnd: p.WaitingEnd})
 	}
 	return res, err
 }

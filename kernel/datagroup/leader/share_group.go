@@ -184,11 +184,12 @@ func (l *Leader) isStream(g *shareGroup) bool {
 
 // count returns the exact counts of a share group. It waits for the store's shard.
 func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
+	waiting := l.store.BehindTransactions(g.topic) // first, so that a marker cannot hide them from both counts
 	ready, held, consumers := l.store.Count(g.id)
 	if l.isStream(g) { // the group's counts would miss the records that shared subscriptions acked
 		ready, held = l.store.Length(g.topic), 0
 	}
-	return &datagrouppb.Counts{Ready: ready, Held: held, Consumers: int32(int64(consumers) + g.stream.consumers.Load())}
+	return &datagrouppb.Counts{Ready: ready + waiting, Held: held, Consumers: int32(int64(consumers) + g.stream.consumers.Load())}
 }
 
 // ReplayStats returns the statistics of a stream's consumers in this term, which the store does

@@ -207,7 +207,7 @@ func (rep *Replica) appendPartly(p *publication) error {
 		rep.refused(full, p.r)
 		switch {
 		case len(open) > 0:
-			p.set = rep.Targets(open...)
+			p.set = rep.Forwarding(rep.Targets(open...), p.set.forward)
 		case p.command != nil:
 			p.set = nil // only the KV writes remain
 		default:

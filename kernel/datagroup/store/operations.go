@@ -151,6 +151,8 @@ type Progress struct {
 	Start, End int64 // of the partition: the first readable offset, the last stable offset
 	Floor      int64 // everything below is settled
 	Unsettled  int64 // records not settled
+	// WaitingEnd is the end of the log if messages wait behind an open transaction, and otherwise 0.
+	WaitingEnd int64
 }
 
 // Progress asks the shard for a group's position in each partition. Errors:
@@ -160,6 +162,7 @@ func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
 	if sh == nil {
 		return nil, fsm.ShareGroupNotFound(id)
 	}
+	waiting := rep.fsm.Waiting(&sh.topic.Topic)
 	var list []Progress
 	err := error(fsm.ShareGroupNotFound(id))
 	sh.topic.shard.call(func() {
@@ -171,6 +174,7 @@ func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
 			end := w.part.visibleEnd()
 			list = append(list, Progress{
 				Partition: w.part.Index, Start: w.part.Log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
+				WaitingEnd: waiting[w.part.Index].End,
 			})
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"weak"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -92,7 +93,10 @@ func (f *proposal) reset() {
 
 // TargetSet is a set of partitions that a record is written to once.
 type TargetSet struct {
-	parts []PartitionID
+	parts   []PartitionID
+	forward []PartitionID // see Replica.Forwarding
+	// forwarding is the latest result of Replica.Forwarding for this set.
+	forwarding atomic.Pointer[TargetSet]
 	// Guarded by the proposer's mutex.
 	tails []*tail
 	batch *batch // opened last for this set
@@ -101,6 +105,21 @@ type TargetSet struct {
 // Partitions returns the partitions of the set. The caller does not change
 // the slice.
 func (s *TargetSet) Partitions() []PartitionID { return s.parts }
+
+// Forwarding returns a set like s in which the partitions in forward keep the records until
+// Forwarded releases them. It copies forward.
+func (rep *Replica) Forwarding(s *TargetSet, forward []PartitionID) *TargetSet {
+	if len(forward) == 0 {
+		return s
+	}
+	if known := s.forwarding.Load(); known != nil && slices.Equal(known.forward, forward) {
+		return known
+	}
+	next := rep.newSet(s.parts)
+	next.forward = slices.Clone(forward)
+	s.forwarding.Store(next)
+	return next
+}
 
 // tail is a partition's newest batch in the open entry. A record may join only a batch
 // that is the newest in all its partitions, which preserves arrival order.
@@ -114,6 +133,7 @@ type batch struct {
 	builder      record.Builder
 	raw          []byte // a pre-encoded batch, if not empty
 	targets      []PartitionID
+	forward      []PartitionID
 	set          *TargetSet // whose records may join; nil for a ready batch
 	pendingEntry *pendingEntry
 	index        int32                 // position in the entry
@@ -144,6 +164,7 @@ func (d *pendingEntry) empty() bool {
 func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 	b.set = set
 	b.targets = set.parts
+	b.forward = set.forward
 	b.pendingEntry = d
 	b.index = int32(len(d.batches))
 	b.builder.Reset()
@@ -152,7 +173,7 @@ func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 	b.transaction = Transaction{}
 	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
 	d.batches = append(d.batches, b)
-	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize)
+	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize) + entry.ForwardSectionSize(len(b.forward))
 	set.batch = b
 	for _, t := range set.tails {
 		t.newest = b
@@ -208,7 +229,7 @@ func (d *pendingEntry) encode(h entry.Header) []byte {
 	size := entry.HeaderSize + len(senders) + len(d.trims) + len(d.settles)
 	for _, b := range d.batches {
 		size += entry.BatchSectionSize(len(b.targets), b.size())
-		size += keySectionSize(&b.key) + b.transaction.SectionSize()
+		size += keySectionSize(&b.key) + b.transaction.SectionSize() + entry.ForwardSectionSize(len(b.forward))
 	}
 	for _, c := range d.commands {
 		size += 1 + 5 + len(c)
@@ -223,6 +244,9 @@ func (d *pendingEntry) encode(h entry.Header) []byte {
 		}
 		if b.transaction.Number != 0 {
 			data = entry.AppendTransactionSection(data, &b.transaction)
+		}
+		if len(b.forward) > 0 {
+			data = entry.AppendForwardSection(data, b.forward)
 		}
 		batch := b.bytes()
 		record.Stamp(batch, 0, 0)

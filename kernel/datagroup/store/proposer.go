@@ -492,7 +492,7 @@ func (rep *Replica) appendLacking(p *publication) error {
 	missing := rep.fsm.MissingTargets(p.set.parts, p.key.ID, rep.prop.clock.wall())
 	switch {
 	case len(missing) > 0:
-		p.set = rep.Targets(missing...)
+		p.set = rep.Forwarding(rep.Targets(missing...), p.set.forward)
 		if err := rep.prop.append(p, rep.limits.RecordBytes); err != error(errQueueFull) {
 			return err
 		}

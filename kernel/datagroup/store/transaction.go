@@ -6,7 +6,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
-	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -16,6 +15,8 @@ type (
 	OpenTransaction = fsm.OpenTransaction
 	MarkerTarget    = fsm.MarkerTarget
 	Producer        = fsm.Producer
+	Unforwarded     = fsm.Unforwarded
+	ForwardRange    = fsm.ForwardRange
 )
 
 // AppendTransactional is AppendBatch for a transactional batch. It also completes with
@@ -32,16 +33,34 @@ func (rep *Replica) WriteMarkers(ctx context.Context, targets []MarkerTarget, ma
 	return err
 }
 
-// Unforwarded returns the offsets that a partition keeps because of MarkerTarget.Forward, for a
-// producer's transactions up to a number.
-func (rep *Replica) Unforwarded(p *Partition, producerID int64, number uint64) []log.OffsetRange {
-	return rep.fsm.Unforwarded(&p.p.Partition, producerID, number)
+// Unforwarded lists up to most partitions, other than those in skip, with stable records that they
+// keep because of Forwarding or MarkerTarget.Forward.
+func (rep *Replica) Unforwarded(skip map[PartitionID]bool, most int) []Unforwarded {
+	return rep.fsm.Unforwarded(skip, most)
 }
 
-// Forwarded durably releases what Unforwarded returns.
-func (rep *Replica) Forwarded(ctx context.Context, parts []PartitionID, producerID int64, number uint64) error {
-	_, err := rep.do(ctx, fsm.ForwardedCommand(parts, producerID, number))
+// ForwardDue returns a channel that is closed when Unforwarded may return more.
+func (rep *Replica) ForwardDue() <-chan struct{} { return rep.fsm.ForwardDue.Wait() }
+
+// Forwarded durably releases the kept records of a partition below an offset.
+func (rep *Replica) Forwarded(ctx context.Context, p PartitionID, below int64) error {
+	_, err := rep.do(ctx, fsm.ForwardedCommand(p, below))
 	return err
+}
+
+// Needed returns the lowest offset that is in an open transaction or not forwarded yet, or
+// math.MaxInt64.
+func (p *Partition) Needed() int64 { return p.p.Needed() }
+
+// BehindTransactions returns the number of a topic's messages that wait behind open transactions,
+// without the records of those. It is cheap if none is open.
+func (rep *Replica) BehindTransactions(id kernel.TopicID) (n int64) {
+	if t := rep.fsm.Topic(id); t != nil {
+		for _, w := range rep.fsm.Waiting(t) {
+			n += w.Messages
+		}
+	}
+	return n
 }
 
 // Producers lists the producers of each partition by ID.
@@ -49,11 +68,6 @@ func (rep *Replica) Producers(parts []PartitionID) [][]Producer { return rep.fsm
 
 // OpenTransactions lists the open transactions, by partition and then oldest first.
 func (rep *Replica) OpenTransactions() []OpenTransaction { return rep.fsm.OpenTransactions() }
-
-// UnforwardedTransactions lists the committed transactions for which Unforwarded returns offsets.
-func (rep *Replica) UnforwardedTransactions() []OpenTransaction {
-	return rep.fsm.UnforwardedTransactions()
-}
 
 // OldestTransaction returns the transaction that has delayed a topic's consumers longest, with
 // Waiting summed over all partitions. ok is false if none is open, in which case the call is cheap.

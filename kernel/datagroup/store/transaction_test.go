@@ -301,10 +301,11 @@ func TestDeleteRecordsSparesOpenAndUnforwardedRecords(t *testing.T) {
 
 	wantStart(2)
 	part := openPartition(t, g, parts[0])
-	if got, want := g.Unforwarded(part, 1, 2), []log.OffsetRange{{First: 2, Last: 3}}; !slices.Equal(got, want) {
+	want := []ForwardRange{{OffsetRange: log.OffsetRange{First: 2, Last: 3}}}
+	if got := g.Unforwarded(nil, 1); len(got) != 1 || !slices.Equal(got[0].Ranges, want) {
 		t.Fatalf("unforwarded offsets after a restart = %v, want %v", got, want)
 	}
-	must(t, g.Forwarded(soon(t), parts, 1, 2))
+	must(t, g.Forwarded(soon(t), parts[0], 4))
 	wantStart(5)
 	_, outcomes := part.p.Stable()
 	if left := slices.Collect(outcomes.Excluded(0)); len(left) > 0 {

@@ -15,6 +15,7 @@ type Append struct {
 
 	key         kernel.IdempotencyKey
 	transaction datagroup.Transaction
+	forward     []kernel.TopicID
 }
 
 // Partitions returns where the append stores its message. The caller must not change the result.
@@ -35,7 +36,7 @@ func (to *resolvedRoute) appends(list []Append, s *Service, r *kernel.Record, id
 		targets = to.targetsFor(s, r.Key)
 	}
 	for i := range targets {
-		list = append(list, Append{target: &targets[i], record: r, key: kernel.IdempotencyKey{ID: id}})
+		list = append(list, Append{target: &targets[i], record: r, key: kernel.IdempotencyKey{ID: id}, forward: to.forward})
 	}
 	if len(to.delayed) > 0 {
 		list = append(list, to.delayed...) // they are deduplicated when they are due
@@ -101,6 +102,7 @@ func (w *appender) append(a *Append, done kernel.Completion, token uint64) error
 	req.Puts = a.puts
 	req.Key = a.key
 	req.Transaction = a.transaction
+	req.Forward = a.forward
 	err := a.group.Append(req, done, token)
 	req.Record = nil
 	req.Batch = nil

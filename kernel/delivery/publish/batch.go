@@ -33,7 +33,8 @@ type logRoute struct {
 	live   []*routing.Subscription
 	alone  target // the partition without the topic of shared MQTT subscriptions
 
-	identified bool // a binding adds the publisher's identity to the topic's records
+	forward    []kernel.TopicID // see datagroup.Append.Forward
+	identified bool             // a binding adds the publisher's identity to the topic's records
 }
 
 // ToPartition appends one RecordBatch v2, checked by the caller with
@@ -73,9 +74,10 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 		return err
 	}
 	var done kernel.Completion = p.sink
-	a := Append{target: &to.target, batch: batch, transaction: txn}
+	a := Append{target: &to.target, batch: batch, transaction: txn, forward: to.forward}
 	if txn.Number != 0 {
 		a.target = &to.alone
+		a.forward = nil // the marker decides
 	} else if len(to.copies)+len(to.live) > 0 {
 		for i := range to.copies {
 			if err := to.copies[i].group.Wait(p.stop); err != nil {
@@ -125,12 +127,17 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
 	}
 	from := p.client.Sender()
-	m := table.Subscribers(topic.Name, from)
+	var m routing.Match
+	if !topic.Transactional {
+		m = table.Subscribers(topic.Name, from)
+	} else if table.HasSubscribers(topic.Name, from) {
+		m.Forward = []kernel.TopicID{topic.ID}
+	}
 	if err := from.Rights.Err(); err != nil {
 		return &logRoute{err: err}
 	}
 	loc := topic.LocationOf(part.Index)
-	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, identified: table.RecordsIdentity(topic.Name)}
+	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, forward: m.Forward, identified: table.RecordsIdentity(topic.Name)}
 	to.alone = p.s.newTarget(loc, table.Revision(), part)
 	for _, t := range p.s.subscriberTargets(table.Revision(), &m) {
 		if t.location == loc && t.names == nil {
@@ -179,7 +186,9 @@ func (f *batchFeed) send(list []*routing.Subscription, name string, batch []byte
 		}
 		r := it.View().Record()
 		// Subscribers trust the reserved headers of a Record, which a producer could forge.
-		r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return strings.HasPrefix(h.Key, kernel.HeaderReserved) })
+		if !it.View().IsBrokerEncoded() {
+			r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return strings.HasPrefix(h.Key, kernel.HeaderReserved) })
+		}
 		f.feeder.Feed(f.tenant, list, &kernel.TransientMessage{Name: name, Record: &r, Origin: f.origin}, nil)
 	}
 }

@@ -104,6 +104,7 @@ func (s *Service) addLogs(buffer *logMatch, table *routing.Table, m *routing.Mat
 	s.matchLogs(buffer, table, m, msg)
 	m.Topics = append(m.Topics, buffer.Topics...)
 	m.Live = append(m.Live, buffer.Live...)
+	m.Forward = append(m.Forward, buffer.Forward...)
 	return routeLogs{logged: len(buffer.Topics) + len(buffer.Live), inboxes: buffer.inboxTargets(s), withheld: buffer.withheld}
 }
 

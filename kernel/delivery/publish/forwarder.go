@@ -2,12 +2,12 @@ package publish
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -15,49 +15,53 @@ import (
 const forwardDrainTime = time.Second
 
 // forwarder implements leader.Forwarder. It stores one batch at a time, so that a failure leaves no
-// gap before a later batch. Durable targets drop a repeated batch by its copyID.
+// gap before a later batch. Durable targets drop a repeated batch by its deduplication ID.
 type forwarder struct{ s *Service }
 
-// subscribers returns the MQTT subscribers of a topic's name that user, an auth.Subject, may reach,
-// and the revision of that route. The node must hold a lease. Errors: those of auth.Rights.Err.
-func (f forwarder) subscribers(topic *kernel.Topic, user string) (m routing.Match, revision uint64, err error) {
-	tenant, ok := f.s.cfg.View.Tenant(topic.Tenant)
-	if !ok {
-		return m, 0, nil
-	}
-	table := tenant.Table()
-	from := topology.Sender{Rights: f.s.cfg.View.Directory().StoredRights(user, tenant.Name(), "")}
-	m = table.Subscribers(topic.Name, from)
-	return m, table.Revision(), from.Rights.Err()
+// sender returns the permissions of an auth.Subject in a topic's tenant.
+func (f forwarder) sender(topic *kernel.Topic, subject string) topology.Sender {
+	return topology.Sender{Rights: f.s.cfg.View.Directory().StoredRights(subject, topic.Tenant, "")}
 }
 
 // HasSubscribers implements leader.Forwarder.
-func (f forwarder) HasSubscribers(ctx context.Context, topic *kernel.Topic, user string) (bool, error) {
+func (f forwarder) HasSubscribers(ctx context.Context, topic *kernel.Topic, subject string) (found, certain bool, err error) {
 	if err := f.s.AwaitLease(ctx); err != nil {
-		return false, err
+		return false, false, err
 	}
-	// An unknown permission is left to Forward, so that it does not delay the topic's Kafka readers.
-	m, _, err := f.subscribers(topic, user)
-	return err != nil || len(m.Topics)+len(m.Live)+len(m.Inboxes) > 0, nil
+	tenant, ok := f.s.cfg.View.Tenant(topic.Tenant)
+	if !ok {
+		return false, true, nil
+	}
+	from := f.sender(topic, subject)
+	found = tenant.Table().HasSubscribers(topic.Name, from)
+	return found, from.Rights.Err() == nil, nil
 }
 
 // Forward implements leader.Forwarder.
-func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition int32, user string, batch []byte) error {
+func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition int32, subject string, batch []byte) error {
 	if err := f.s.AwaitLease(ctx); err != nil {
 		return err
 	}
-	m, revision, err := f.subscribers(topic, user)
-	if err != nil {
-		return err
+	tenant, ok := f.s.cfg.View.Tenant(topic.Tenant)
+	if !ok {
+		return nil
 	}
+	table := tenant.Table()
+	if subject != "" {
+		if from := f.sender(topic, subject); !table.HasSubscribers(topic.Name, from) {
+			return from.Rights.Err()
+		}
+	}
+	m := table.Subscribers(topic.Name, nil)
 	id := batchID{datagroup.Partition{Topic: topic.ID, Index: partition}, record.BaseOffset(batch)}
-	dedup := copyID(id, batch)
+	// The time tells batches apart if a recovered data group assigns an offset again.
+	dedup := kernel.NewDedupID(fmt.Appendf(nil, "%x %d", copyID(id, batch), record.MaxTimestamp(batch)))
 	record.ClearProducer(batch)
 	record.Stamp(batch, 0, 0)
 
 	outcomes := make(chan []kernel.Result, 1)
 	w := appender{stop: ctx.Done(), pacing: InOrder}
-	w.store(batchAppends(f.s.subscriberTargets(revision, &m), batch, dedup), func(list []kernel.Result) { outcomes <- list })
+	w.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m), batch, dedup), func(list []kernel.Result) { outcomes <- list })
 	var results []kernel.Result
 	select {
 	case results = <-outcomes:
@@ -66,7 +70,7 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 	}
 	var failed error
 	for _, res := range results {
-		// A commit cannot be refused, and one full subscription must not stop the producer.
+		// The record is already confirmed, and one full subscription must not stop the others.
 		if Rejected(res.Err) {
 			f.s.cfg.Discards.Add(kernel.DiscardPublishFailed, int64(record.Count(batch)), kernel.DiscardSource{Tenant: topic.Tenant, Topic: topic.Name, Err: res.Err})
 		} else if res.Err != nil {

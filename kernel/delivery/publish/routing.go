@@ -20,6 +20,7 @@ type resolvedRoute struct {
 	delayed      []Append  // one per delayed exchange; only in dynamic results
 	rewrites     []rewrite // their topics are in targets but not in partitioned
 	live         []*routing.Subscription
+	forward      []kernel.TopicID // see datagroup.Append.Forward
 	replies      []string         // direct reply-to addresses
 	key          string           // routing key or topic name
 	name         string           // topic name that live subscribers see
@@ -79,6 +80,7 @@ func (p *Publisher) existingReplies(to *resolvedRoute, ask bool) *resolvedRoute 
 func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
 	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
 	p.revision, p.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
+	p.forward = slices.Clone(m.Forward)
 	p.addReplies(m.Replies)
 	p.targets = s.targets(p.revision, m.Topics, []byte(key))
 	for _, t := range m.Topics {
@@ -333,6 +335,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	}
 	d.to.setLogs(logs)
 	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
+	d.to.forward = slices.Clone(m.Forward)
 	d.to.addReplies(m.Replies)
 	if len(m.Delayed) > 0 {
 		d.to.delayed = d.s.holdBack(table, m, &d.msg, d.from)

@@ -67,6 +67,6 @@ func (l ReachedLog) mayReadKey(key string, r Reader) bool {
 // that topic would.
 func (t *Table) AddLogSubscribers(m *Match, l ReachedLog, topic *Topic, msg *Message) {
 	if !topic.Isolated && !msg.forged() {
-		t.subscribers(m, topic.Name, l.sender)
+		t.subscribersOf(m, topic, msg, l.sender)
 	}
 }

@@ -165,6 +165,9 @@ type Match struct {
 	// leaders know whether one does. They are not in Topics.
 	Inboxes []*Topic
 	Names   []kernel.InboxName
+	// Forward lists those of Topics whose leaders give the message to the subscribers of their
+	// names; see kernel.Topic.Transactional. Those subscribers are not in the match.
+	Forward []kernel.TopicID
 	// Replies lists the direct reply-to addresses among the keys. They need not exist.
 	Replies []string
 	// Options lists those of Topics that were reached by a binding with options.
@@ -215,6 +218,7 @@ func (m *Match) reset() {
 	m.Inboxes = m.Inboxes[:0]
 	m.Names = m.Names[:0]
 	m.names.reset()
+	m.Forward = m.Forward[:0]
 	m.Replies = m.Replies[:0]
 	m.Dynamic = false
 	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
@@ -303,8 +307,12 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 		if !ok {
 			continue
 		}
-		if topic, ok := t.topics.Get(name); ok && topic.Subscribed && msg.mayEnter(topic) {
-			m.addTopic(topic)
+		if topic, ok := t.topics.Get(name); ok {
+			if topic.Subscribed && msg.mayEnter(topic) {
+				m.addTopic(topic)
+			}
+			// Its subscribers get the message from this exchange, and must not get it twice.
+			m.Forward = slices.DeleteFunc(m.Forward, func(id kernel.TopicID) bool { return id == topic.ID })
 		}
 		t.filtered(m, name, msg.keys() > 1)
 	}
@@ -335,7 +343,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 			m.addOptions(topic, b.options)
 		}
 		if m.addTopic(topic) && topic.Visible() && !topic.Isolated && !forged {
-			t.subscribers(m, topic.Name, msg.Sender)
+			t.subscribersOf(m, topic, msg, msg.Sender)
 		}
 	}
 	for len(m.work) > 0 || t.enterRedirect(m, msg) {
@@ -414,8 +422,12 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 		if ok {
 			m.addTopic(topic)
 		}
-		if (!ok || topic.Visible()) && !msg.forged() {
+		switch {
+		case msg.forged():
+		case !ok:
 			t.subscribers(m, msg.key(i), msg.Sender)
+		case topic.Visible():
+			t.subscribersOf(m, topic, msg, msg.Sender)
 		}
 	}
 }
@@ -427,23 +439,39 @@ func (t *Table) Subscribers(name string, from Sender) (m Match) {
 	return m
 }
 
+// HasSubscribers reports whether Subscribers may match anything.
+func (t *Table) HasSubscribers(name string, from Sender) bool {
+	_, stored := t.linked.Get(name)
+	if !stored && t.live.root == nil && t.inboxes.exact.root == nil || kernel.HasWildcard(name) || kernel.IsSystem(name) {
+		return false
+	}
+	live := t.live.exact(&filterGrammar, name)
+	found := stored || live.Len() > 0 || t.inboxes.has(kernel.InboxName{Name: name, Plain: true})
+	return found && (from == nil || from.MayPublish(name))
+}
+
+// subscribersOf adds the subscribers to the name of a topic that stores msg, or leaves them to its
+// leader. An MQTT publish never waits for a transaction.
+func (t *Table) subscribersOf(m *Match, topic *Topic, msg *Message, from Sender) {
+	if !topic.Transactional || msg.name != "" || m.Trace != nil {
+		t.subscribers(m, topic.Name, from)
+	} else if t.HasSubscribers(topic.Name, from) {
+		m.Forward = append(m.Forward, topic.ID)
+	}
+}
+
 // subscribers adds the subscriptions to exactly name whose users may read the
 // plain topic of that name, if from may publish to the MQTT topic.
 func (t *Table) subscribers(m *Match, name string, from Sender) {
-	linked, stored := t.linked.Get(name)
-	if !stored && t.live.root == nil && t.inboxes.exact.root == nil || kernel.HasWildcard(name) || kernel.IsSystem(name) {
-		return
-	}
-	live := t.live.exact(&filterGrammar, name)
-	plain := kernel.InboxName{Name: name, Plain: true}
-	if !stored && live.Len() == 0 && !t.inboxes.has(plain) || from != nil && !from.MayPublish(name) {
+	if !t.HasSubscribers(name, from) {
 		return
 	}
 	m.Trace.addName(name, true)
-	if stored {
+	if linked, ok := t.linked.Get(name); ok {
 		m.addTopic(linked)
 	}
-	t.addInboxes(m, plain)
+	t.addInboxes(m, kernel.InboxName{Name: name, Plain: true})
+	live := t.live.exact(&filterGrammar, name)
 	live.Each(func(l *Subscription) {
 		if l.Plain != nil {
 			l = l.Plain

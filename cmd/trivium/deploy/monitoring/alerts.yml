@@ -227,6 +227,15 @@ groups:
           summary: "Queue {{ $labels.queue }} in {{ $labels.vhost }} has a message older than 15 minutes"
           description: A consumer is too slow or holds a message without acknowledging it.
 
+      - alert: TriviumLongTransaction
+        expr: max by (vhost, topic, transactional_id) (trivium_topic_open_transaction_age_seconds) > 120
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Transaction {{ $labels.transactional_id }} has held up {{ $labels.topic }} in {{ $labels.vhost }} for over 2 minutes"
+          description: Later messages are not delivered until it ends. Check its producer, or abort it.
+
       - alert: TriviumConsumerGroupLagging
         expr: max by (vhost, group, topic) (trivium_consumer_group_lag_seconds) > 900
         for: 5m

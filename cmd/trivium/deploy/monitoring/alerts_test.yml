@@ -312,6 +312,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trivium_topic_open_transaction_age_seconds{job="trivium-objects",instance="n1",vhost="/",topic="orders",transactional_id="billing"}', values: 0+60x30}
+      - {series: 'trivium_topic_open_transaction_age_seconds{job="trivium-objects",instance="n1",vhost="/",topic="events",transactional_id="search"}', values: 2x30}
+    alert_rule_test:
+      - {alertname: TriviumLongTransaction, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumLongTransaction
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {vhost: /, topic: orders, transactional_id: billing, severity: warning}
+            exp_annotations:
+              summary: Transaction billing has held up orders in / for over 2 minutes
+              description: Later messages are not delivered until it ends. Check its producer, or abort it.
+
+  - interval: 1m
+    input_series:
       - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n1",vhost="/",group="billing",topic="events",partition="0"}', values: 0+60x30}
       - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n2",vhost="/",group="billing",topic="events",partition="0"}', values: 0+60x30}
       - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n1",vhost="/",group="search",topic="events",partition="0"}', values: 3x30}

@@ -93,13 +93,16 @@ func (s *Service) DeletePartitionOffsets(by Epoch, group string, offsets []Offse
 	for _, o := range s.encodeOffsets(offsets) {
 		keys = append(keys, kernel.KV{Key: offsetKey(e.tenant, group, o)})
 	}
-	return e.store.put(keys)
+	return e.store.put(e.tenant, group, keys)
 }
 
-// DeleteOffsets deletes all offsets of a group.
+// DeleteOffsets deletes all offsets of a group, including those in open transactions.
 func (s *Service) DeleteOffsets(by Epoch, group string) error {
 	e, err := s.forGroup(by, group)
 	if err != nil {
+		return err
+	}
+	if err := s.cfg.WriteOffsets(e.ctx, e.store.leader, by.Tenant, e.tenant.Created, group, nil); err != nil {
 		return err
 	}
 	return e.store.leader.DeleteKeys(e.ctx, groupPrefix(offsetPrefix, e.tenant, group), nil)

@@ -28,7 +28,9 @@ type Config struct {
 	Host   *leader.Host
 	// Members decodes a group's metadata. If it is nil, groups have no known assignments.
 	Members func(metadata []byte) []kernel.GroupMember
-	Logger  zerolog.Logger
+	// WriteOffsets is transaction.Service.WriteOffsets.
+	WriteOffsets func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error
+	Logger       zerolog.Logger
 }
 
 // Service is a node's access to consumer groups. It is safe for concurrent use.

@@ -76,14 +76,14 @@ type state struct {
 	leader  *leader.Leader
 }
 
-// put writes entries in the leader's term. It waits for at most commitTimeout.
-func (st *state) put(entries []kernel.KV) error {
+// put writes or deletes offsets of a group in the leader's term. It waits for at most commitTimeout.
+func (st *state) put(t *pb.Tenant, group string, entries []kernel.KV) error {
 	if len(entries) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(st.leader.Context(), commitTimeout)
 	defer cancel()
-	return st.leader.Put(ctx, entries)
+	return st.service.cfg.WriteOffsets(ctx, st.leader, string(t.GetName()), t.GetCreated(), group, entries)
 }
 
 func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error {
@@ -91,7 +91,7 @@ func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 	if err != nil {
 		return err
 	}
-	return st.put(entries)
+	return st.put(t, group, entries)
 }
 
 // OffsetWrites returns, for each offset, the write to the tenant's home group that commits it. A

@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -32,6 +34,10 @@ type coordinator struct {
 	ids     *table
 	commits *commitLock
 	loaded  chan struct{} // closed when ids has all stored records
+
+	order atomic.Uint64 // the highest pb.Offset.Order
+	// superseding must be held, from before the first turn, to have the turns of several IDs.
+	superseding *semaphore.Weighted
 }
 
 // load reads the stored records, and resumes the transactions that earlier terms decided.
@@ -54,6 +60,11 @@ func (c *coordinator) load() error {
 		e, err := c.ids.acquire(ctx, k)
 		if err != nil {
 			return err
+		}
+		for _, g := range r.Groups {
+			for _, o := range g.Offsets {
+				c.order.Store(max(c.order.Load(), o.Order))
+			}
 		}
 		c.ids.replace(e, r, false)
 		c.ids.release(e)
@@ -97,7 +108,7 @@ func (c *coordinator) step(ctx context.Context) step {
 func (c *coordinator) put(entries []kernel.KV) error {
 	ctx := c.leader.Context()
 	err := c.leader.Put(ctx, entries)
-	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable {
+	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable || kernel.CodeOf(err) == kernel.CodeTooLarge {
 		return err
 	}
 	for kernel.Sleep(ctx, retryPause) {
@@ -258,6 +269,19 @@ func (c *coordinator) add(ctx context.Context, req *pb.AddRequest, check func() 
 
 // End implements pb.TransactionsServer.
 func (c *coordinator) End(ctx context.Context, req *pb.EndRequest) (p *pb.Producer, err error) {
+	if err := c.ready(ctx); err != nil {
+		return nil, err
+	}
+	var later laterWrite
+	if req.Commit {
+		k := keyOf(req.Caller.Tenant, req.Caller.Id)
+		later = commitOf(k, c.ids.find(k))
+	}
+	earlier, err := c.supersede(ctx, later)
+	if err != nil {
+		return nil, err
+	}
+	defer earlier.release()
 	err = c.serve(ctx, req.Caller, func(e *entry, r *pb.Record) error {
 		s := c.step(ctx)
 		if req.Commit && r.GetState() == pb.State_ONGOING {
@@ -273,9 +297,10 @@ func (c *coordinator) End(ctx context.Context, req *pb.EndRequest) (p *pb.Produc
 		if next == r {
 			return nil
 		}
-		if err := c.save(e, next, offsets, nil); err != nil {
+		if err := c.save(e, next, append(offsets, earlier.writes...), nil); err != nil {
 			return err
 		}
+		earlier.stored()
 		switch next.State {
 		case pb.State_PREPARE_COMMIT:
 			c.s.ended[committed].Add(1)

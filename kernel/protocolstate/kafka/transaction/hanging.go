@@ -22,16 +22,13 @@ const hangingInterval = 10 * time.Second
 // coordinator or of the partition.
 func (s *Service) watchPartitions(l *leader.Leader) {
 	for delay := tickInterval; kernel.Sleep(l.Context(), delay); delay = hangingInterval {
-		s.endHanging(l, l.Store().OpenTransactions, s.abortHanging)
-		s.endHanging(l, l.Store().UnforwardedTransactions, s.forwardHanging)
+		s.endHanging(l)
 	}
 }
 
-// hangingEnder ends a transaction in one partition of a leader.
-type hangingEnder func(ctx context.Context, l *leader.Leader, tenant string, t store.OpenTransaction) error
-
-// endHanging calls end for each transaction of list that its coordinator does not know.
-func (s *Service) endHanging(l *leader.Leader, list func() []store.OpenTransaction, end hangingEnder) {
+// endHanging aborts the open transactions that their coordinator does not know.
+func (s *Service) endHanging(l *leader.Leader) {
+	list := l.Store().OpenTransactions
 	state := s.cfg.View.State()
 	byTenant := make(map[string][]store.OpenTransaction)
 	for _, t := range list() {
@@ -43,7 +40,7 @@ func (s *Service) endHanging(l *leader.Leader, list func() []store.OpenTransacti
 		ctx, cancel := context.WithTimeout(l.Context(), hangingInterval)
 		hanging, err := s.findHanging(ctx, tenant, candidates, list)
 		for _, t := range hanging {
-			err = errors.Join(err, end(ctx, l, tenant, t))
+			err = errors.Join(err, s.abortHanging(ctx, l, tenant, t))
 			if ctx.Err() != nil {
 				break
 			}
@@ -90,25 +87,6 @@ func (s *Service) abortHanging(ctx context.Context, l *leader.Leader, tenant str
 	s.abortLog.Warn().Str("tenant", tenant).Str("transactional_id", t.ID).Int32("partition", t.Partition).Stringer("topic_id", t.Topic).
 		Msg("aborted a transaction that its coordinator does not know; its records in this partition are not delivered")
 	return nil
-}
-
-// forwardHanging repeats the commit of a transaction, which gives its records to MQTT subscribers.
-// Until then they stop the partition's retention and compaction.
-func (s *Service) forwardHanging(ctx context.Context, l *leader.Leader, tenant string, t store.OpenTransaction) error {
-	found, err := s.List(ctx, tenant, Query{IDs: []string{t.ID}})
-	if err != nil {
-		return err
-	}
-	req := s.markerFor(t)
-	req.Commit = true
-	if len(found) > 0 {
-		req.User = found[0].subject
-	} else {
-		s.abortLog.Warn().Str("tenant", tenant).Str("transactional_id", t.ID).Int32("partition", t.Partition).Stringer("topic_id", t.Topic).
-			Msg("the user of a committed transaction is unknown; MQTT subscribers to the topic's name may miss its records")
-	}
-	_, err = s.cfg.Groups.Ops(l.Location()).WriteMarkers(ctx, req)
-	return err
 }
 
 // markerFor returns the request that aborts a transaction in one partition.

@@ -83,11 +83,11 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 
 	b = brokertest.Open(t, dir)
 	replica = brokertest.StoreOf(t, b, topic)
-	brokertest.Until(t, "the records are released", func() bool { return len(replica.UnforwardedTransactions()) == 0 })
+	brokertest.Until(t, "the records are released", func() bool { return len(replica.Unforwarded(nil, 1)) == 0 })
 	c = brokertest.Connect(t, b)
 	brokertest.NewPublisher(t, c).ToTopic("t", "end")
 	session, _ = brokertest.AttachSession(t, c, "device", false, time.Hour)
-	if got, want := brokertest.Subscribe(t, session, "t", 1).Wait(t, 2), []string{"value", "end"}; !slices.Equal(got, want) {
+	if got, want := brokertest.Subscribe(t, session, "t", 1).Wait(t, 3), []string{"value", "value", "end"}; !slices.Equal(got, want) {
 		t.Errorf("messages of the session = %q, want %q", got, want)
 	}
 }

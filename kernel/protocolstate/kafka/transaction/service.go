@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -84,7 +85,10 @@ func New(cfg Config) *Service {
 func (s *Service) Close() { s.coordinators.Close() }
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *coordinator {
-	c := &coordinator{s: s, leader: l, ids: newTable(l.Context(), s.cfg.View.Accounts()), commits: newCommitLock(), loaded: make(chan struct{})}
+	c := &coordinator{
+		s: s, leader: l, ids: newTable(l.Context(), s.cfg.View.Accounts()), commits: newCommitLock(),
+		loaded: make(chan struct{}), superseding: semaphore.NewWeighted(1),
+	}
 	s.cfg.Router.Register(ctx, l.Location(), &pb.Transactions_ServiceDesc, c)
 	s.coordinators.Go(func() { s.watchPartitions(l) })
 	return c
@@ -204,9 +208,13 @@ func (s *Service) AddOffsets(ctx context.Context, by Caller, group string, offse
 	if !ok {
 		return rpc.ErrNotLeader
 	}
+	if err := c.ready(ctx); err != nil {
+		return err
+	}
+	order := c.order.Add(1)
 	g := &pb.Group{Name: []byte(group)}
 	for _, o := range offsets {
-		g.Offsets = append(g.Offsets, &pb.Offset{Partition: s.encodePartition(o.Partition), Key: o.Write.Key, Value: o.Write.Value})
+		g.Offsets = append(g.Offsets, &pb.Offset{Partition: s.encodePartition(o.Partition), Key: o.Write.Key, Value: o.Write.Value, Order: order})
 	}
 	_, err = c.add(ctx, &pb.AddRequest{Caller: caller, Group: g, Verify: verify}, isMember)
 	return err
@@ -263,7 +271,6 @@ var States = []string{
 // Description describes a transactional ID and its latest transaction.
 type Description struct {
 	ID, User   string
-	subject    string // the auth.Subject of User
 	State      string // one of States
 	Producer   Producer
 	Timeout    time.Duration
@@ -293,7 +300,7 @@ func (s *Service) List(ctx context.Context, tenant string, q Query) ([]Descripti
 	for _, item := range resp.GetItems() {
 		r := item.Record
 		d := Description{
-			ID: string(item.Id), User: string(r.User), subject: subjectOf(r), State: States[r.State], Producer: decodeProducer(r.Producer),
+			ID: string(item.Id), User: string(r.User), State: States[r.State], Producer: decodeProducer(r.Producer),
 			Timeout: time.Duration(r.Timeout) * time.Millisecond,
 		}
 		if unfinished(r) {

@@ -244,7 +244,9 @@ func (s step) decide(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets
 	next.Subject = req.Caller.Subject
 	for _, g := range r.Groups {
 		for _, o := range g.Offsets {
-			offsets = append(offsets, kernel.KV{Key: o.Key, Value: o.Value})
+			if !o.Superseded {
+				offsets = append(offsets, kernel.KV{Key: o.Key, Value: o.Value})
+			}
 		}
 	}
 	return next, offsets, nil

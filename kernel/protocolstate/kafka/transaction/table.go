@@ -67,7 +67,8 @@ type entry struct {
 type table struct {
 	mu       sync.Mutex
 	entries  map[key]*entry
-	active   map[*entry]struct{} // unfinished, staged or unsaved
+	active   map[*entry]struct{}              // unfinished, staged or unsaved
+	groups   map[groupKey]map[*entry]struct{} // whose record has the group
 	accounts *account.Ledger
 	memory   *account.Charges // of the staged record, if an entry has one
 }
@@ -75,7 +76,7 @@ type table struct {
 // newTable returns a table that is charged to the tenants until ctx ends.
 func newTable(ctx context.Context, accounts *account.Ledger) *table {
 	return &table{
-		entries: make(map[key]*entry), active: make(map[*entry]struct{}),
+		entries: make(map[key]*entry), active: make(map[*entry]struct{}), groups: make(map[groupKey]map[*entry]struct{}),
 		accounts: accounts, memory: accounts.Until(ctx, account.Transactions),
 	}
 }
@@ -193,6 +194,7 @@ func (t *table) replace(e *entry, r *pb.Record, unsaved bool) {
 func (t *table) set(e *entry, r *pb.Record, unsaved bool) {
 	t.count(e.key, e.record, -1)
 	t.count(e.key, r, 1)
+	t.index(e, r)
 	e.record = r
 	e.unsaved = unsaved
 	switch {

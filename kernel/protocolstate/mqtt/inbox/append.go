@@ -160,7 +160,7 @@ func skip(replica *store.Replica, a *datagroup.Append, unmatched bool, done kern
 const chunkBytes = 64 << 10
 
 // appendBatch stores the records of a Kafka batch, in chunks that are each stored once if id is
-// set. It omits their reserved headers, which would be trusted in a record that the broker has
+// set. It omits a producer's reserved headers, which would be trusted in a record that the broker has
 // encoded.
 func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, batch kernel.Batch, id kernel.DedupID, done kernel.Completion, token uint64) error {
 	all := &batchCompletion{done: done, waiting: 1}
@@ -184,7 +184,7 @@ func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, bat
 	err := batch.EachRecord(func(v *kernel.View) bool {
 		r := p.start(v.Key, v.Value, v.Timestamp)
 		for _, h := range v.Record().Headers {
-			if !strings.HasPrefix(h.Key, kernel.HeaderReserved) {
+			if v.IsBrokerEncoded() || !strings.HasPrefix(h.Key, kernel.HeaderReserved) {
 				r.Headers = append(r.Headers, h)
 			}
 		}

@@ -24,6 +24,7 @@ const (
 	SectionSender     = 7 // the numbered appends of one sender; these sections come first
 
 	SectionTransaction = 30 // the next batch belongs to a transaction
+	SectionForward     = 31 // partitions keep the next batch for MQTT subscribers
 )
 
 // Transaction identifies the transaction of a batch. The zero value is none.
@@ -44,6 +45,18 @@ func (t *Transaction) SectionSize() int {
 func AppendTransactionSection(dst []byte, t *Transaction) []byte {
 	dst = binary.AppendUvarint(append(dst, SectionTransaction), t.Number)
 	return codec.AppendString(dst, t.ID)
+}
+
+// ForwardSectionSize is an upper bound of what AppendForwardSection adds. It is 0 for no partitions.
+func ForwardSectionSize(partitions int) int { return partitions * (1 + 5 + binary.MaxVarintLen64) }
+
+// AppendForwardSection appends the partitions that keep the next batch for MQTT subscribers.
+func AppendForwardSection(dst []byte, parts []PartitionID) []byte {
+	dst = binary.AppendUvarint(append(dst, SectionForward), uint64(len(parts)))
+	for _, p := range parts {
+		dst = binary.AppendUvarint(dst, uint64(p))
+	}
+	return dst
 }
 
 // PartitionID identifies a partition within a data group. IDs start at 1 and are never reused.
@@ -100,7 +113,7 @@ func AppendCommandSection(dst, body []byte) []byte {
 // aliases the entry, and Targets the Reader's buffer.
 type Section struct {
 	Kind      byte
-	Targets   []PartitionID         // batch
+	Targets   []PartitionID         // batch, forward
 	Group     ShareGroupID          // settlement
 	Partition PartitionID           // settlement, trim
 	Start     int64                 // trim
@@ -140,9 +153,12 @@ func (r *Reader) Next() bool {
 	}
 	r.Section = Section{Kind: r.Byte(), Targets: r.Targets[:0]}
 	switch r.Kind {
-	case SectionBatch:
+	case SectionBatch, SectionForward:
 		for n := r.CountOf(1); n > 0; n-- {
 			r.Targets = append(r.Targets, PartitionID(r.Uint()))
+		}
+		if r.Kind == SectionForward {
+			return r.Err() == nil
 		}
 	case SectionSettlement:
 		r.Group, r.Partition = ShareGroupID(r.Uint()), PartitionID(r.Uint())

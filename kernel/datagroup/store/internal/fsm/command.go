@@ -37,7 +37,7 @@ const (
 	cmdForget      = 24 // delete a session's QoS 2 state
 
 	cmdWriteMarkers = 30 // end a transaction
-	cmdForwarded    = 31 // release the records of a committed transaction
+	cmdForwarded    = 31 // release the records that were kept for MQTT subscribers
 
 	cmdAddRemote    = 50 // a segment is in the object store
 	cmdForgetRemote = 51 // the objects of dead segments may be deleted

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,8 @@ type Metrics struct {
 type Machine struct {
 	Config
 	storage Storage // zero for an in-memory group
+	// ForwardDue is notified when Unforwarded may return more.
+	ForwardDue kernel.Notifier
 
 	sync.Mutex // held by Apply, Restore and segment installation, so the log has one writer
 	log        *log.Log
@@ -51,6 +54,7 @@ type Machine struct {
 	producers     dedup.Producers
 	senders       dedup.Senders
 	transactional map[PartitionID]*Partition // those that have had a transaction
+	forwarding    map[PartitionID]*Partition // those that may keep records for MQTT subscribers
 	packetIDs     packetIDTables
 	ids           dedup.IDTable
 	index         uint64 // last applied index
@@ -68,6 +72,7 @@ type Machine struct {
 	numbered    numbered
 	key         kernel.IdempotencyKey // idempotency key of the next batch
 	transaction entry.Section         // of the next batch; its Number is 0 if there is none
+	forward     []PartitionID         // that keep the next batch for MQTT subscribers
 	batches     uint64                // batches of the entry so far
 	dropped     []uint64              // indexes of its duplicate and fenced QoS 2 batches
 	entry       raftgroup.Entry
@@ -81,6 +86,7 @@ type Machine struct {
 func New(cfg Config) *Machine {
 	m := &Machine{Config: cfg, table: newTable(), nextPartition: 1, nextGroup: 1, packetIDs: make(packetIDTables), nextFlush: cfg.FlushBytes}
 	m.transactional = make(map[PartitionID]*Partition)
+	m.forwarding = make(map[PartitionID]*Partition)
 	m.producers.Init()
 	m.ids.Init(m.dedupWindow)
 	return m
@@ -201,8 +207,11 @@ func (m *Machine) applySection(s *entry.Section) error {
 		m.key.ID = s.Key.ID
 	case entry.SectionTransaction:
 		m.transaction = entry.Section{Kind: s.Kind, Number: s.Number, Body: s.Body}
+	case entry.SectionForward:
+		m.forward = append(m.forward[:0], s.Targets...)
 	case entry.SectionBatch:
 		err := m.applyBatch(s)
+		m.forward = m.forward[:0]
 		if m.transaction.Kind != 0 {
 			m.transaction = entry.Section{}
 		}
@@ -272,6 +281,9 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 		}
 		if duplicate {
 			break
+		}
+		if slices.Contains(m.forward, id) {
+			m.keepBatch(p, base, s.Body)
 		}
 		m.link(p, base, s)
 	}

@@ -107,6 +107,7 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 	m.producers.Drop(gone)
 	for _, p := range t.parts {
 		delete(m.transactional, p.ID)
+		delete(m.forwarding, p.ID)
 		m.ids.Drop(p.ID)
 		m.log.Drop(uint64(p.ID))
 		m.Proposer.Forget(p.ID)

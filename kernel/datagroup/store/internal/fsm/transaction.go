@@ -27,7 +27,7 @@ func (t *transaction) first() int64 { return t.offsets.at(0).First }
 // the fencing state in dedup.Producers. The Machine's lock guards it.
 type transactions struct {
 	open       []*transaction  // by first offset
-	forwarding []*transaction  // committed, and not yet given to MQTT subscribers
+	forwarding []ForwardRange  // not yet given to MQTT subscribers, ascending
 	excluded   []excludedRange // from the last stable offset on, unordered
 	unstable   int64           // the partition's part of Topic.Unstable, without that of queued events
 }
@@ -43,24 +43,17 @@ type MarkerTarget struct {
 	Partition PartitionID
 	// Forward keeps the committed records until a ForwardedCommand.
 	Forward bool
+	// Subject becomes their ForwardRange.Subject.
+	Subject string
 }
 
 // WriteMarkersCommand ends a transaction in the partitions that have not ended it.
 func WriteMarkersCommand(targets []MarkerTarget, marker record.Marker, number uint64) []byte {
 	c := &storepb.WriteMarkers{Number: number}
 	for _, t := range targets {
-		c.Targets = append(c.Targets, &storepb.WriteMarkers_Target{Partition: uint64(t.Partition), Forward: t.Forward})
+		c.Targets = append(c.Targets, &storepb.WriteMarkers_Target{Partition: uint64(t.Partition), Forward: t.Forward, Subject: []byte(t.Subject)})
 	}
 	return append(codec.AppendBytes([]byte{cmdWriteMarkers}, appendMessage(nil, c)), marker.Batch()...)
-}
-
-// ForwardedCommand releases the records of a committed transaction.
-func ForwardedCommand(parts []PartitionID, producerID int64, number uint64) []byte {
-	c := &storepb.Forwarded{ProducerId: producerID, Number: number}
-	for _, id := range parts {
-		c.Partitions = append(c.Partitions, uint64(id))
-	}
-	return encodeCommand(cmdForwarded, c)
 }
 
 // transactionsOf returns a partition's state, which it creates on first use.
@@ -79,6 +72,7 @@ func (m *Machine) initTransactions(p *Partition, ts *transactions, o *Outcomes) 
 	p.FirstOutcomes.Store(o)
 	p.outcomes.Store(o)
 	m.transactional[p.ID] = p
+	m.noteForwarding(p)
 }
 
 // firstOpen returns the first offset of the oldest open transaction, or math.MaxInt64.
@@ -92,8 +86,8 @@ func (ts *transactions) firstOpen() int64 {
 // needed computes Partition.Needed.
 func (ts *transactions) needed() int64 {
 	offset := ts.firstOpen()
-	for _, t := range ts.forwarding {
-		offset = min(offset, t.first())
+	if len(ts.forwarding) > 0 {
+		offset = min(offset, ts.forwarding[0].First)
 	}
 	return offset
 }
@@ -151,13 +145,13 @@ func (m *Machine) writeMarkers(d *entry.Decoder) {
 	for _, target := range c.Targets {
 		p := m.parts[PartitionID(target.Partition)]
 		if p != nil && m.producers.End(p.ID, marker, c.Number) {
-			m.endTransaction(p, marker, target.Forward, section)
+			m.endTransaction(p, marker, target, section)
 		}
 	}
 }
 
 // endTransaction appends a marker and advances the last stable offset.
-func (m *Machine) endTransaction(p *Partition, marker record.Marker, forward bool, s *entry.Section) {
+func (m *Machine) endTransaction(p *Partition, marker record.Marker, target *storepb.WriteMarkers_Target, s *entry.Section) {
 	ts := m.transactionsOf(p)
 	offset := p.Log.End()
 	next := p.outcomes.Load().successor(offset)
@@ -172,8 +166,8 @@ func (m *Machine) endTransaction(p *Partition, marker record.Marker, forward boo
 			for r := range t.offsets.from(0) {
 				exclude(r)
 			}
-		} else if forward {
-			ts.forwarding = append(ts.forwarding, t)
+		} else if target.Forward {
+			ts.keepTransaction(t, string(target.Subject))
 		}
 	}
 	exclude(log.OffsetRange{First: offset, Last: offset})
@@ -186,6 +180,7 @@ func (m *Machine) endTransaction(p *Partition, marker record.Marker, forward boo
 	unstable := offset + 1 - next.Below
 	m.emit(p.topic, Event{Kind: EventOutcomes, Partition: p, Outcomes: next, Offset: ts.unstable - unstable})
 	ts.unstable = unstable
+	m.noteForwarding(p)
 }
 
 // stabilize moves the excluded ranges below a new last stable offset to o, which is not shared yet.
@@ -207,24 +202,6 @@ func (ts *transactions) stabilize(o *Outcomes, stable int64) {
 		}
 	}
 	ts.excluded = append([]excludedRange(nil), ts.excluded[n:]...)
-}
-
-// forwarded applies a cmdForwarded.
-func (m *Machine) forwarded(d *entry.Decoder) {
-	var c storepb.Forwarded
-	decodeCommand(d, &c)
-	for _, id := range c.Partitions {
-		p := m.transactional[PartitionID(id)]
-		if p == nil || d.Err() != nil {
-			continue
-		}
-		ts := p.transactions
-		ts.forwarding = slices.DeleteFunc(ts.forwarding, func(t *transaction) bool {
-			return t.producerID == c.ProducerId && t.Number <= c.Number
-		})
-		p.needed.Store(ts.needed())
-		m.emit(p.topic, Event{Kind: EventOutcomes, Partition: p, Outcomes: p.outcomes.Load()})
-	}
 }
 
 // trimOutcomes forgets the ranges that lie entirely below the start of the log.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/dedup"
-	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // OpenTransaction describes an open transaction in one partition.
@@ -56,20 +55,6 @@ func (m *Machine) OpenTransactions() (list []OpenTransaction) {
 	return list
 }
 
-// UnforwardedTransactions lists the committed transactions whose records the partitions keep for
-// MQTT subscribers, by partition and then in the order of their commits. Waiting is zero.
-func (m *Machine) UnforwardedTransactions() (list []OpenTransaction) {
-	m.Lock()
-	defer m.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(m.transactional)) {
-		p := m.transactional[id]
-		for _, t := range p.transactions.forwarding {
-			list = append(list, p.describe(t))
-		}
-	}
-	return list
-}
-
 // OpenTransactionsOf is OpenTransactions for one topic.
 func (m *Machine) OpenTransactionsOf(t *Topic) (list []OpenTransaction) {
 	m.Lock()
@@ -106,18 +91,35 @@ func (m *Machine) Producers(parts []PartitionID) [][]Producer {
 	return lists
 }
 
-// Unforwarded returns the offsets of a producer's committed transactions up to a number that a
-// partition keeps for MQTT subscribers, in order.
-func (m *Machine) Unforwarded(p *Partition, producerID int64, number uint64) (offsets []log.OffsetRange) {
-	m.Lock()
-	defer m.Unlock()
-	if p.transactions == nil {
+// Waiting describes the messages of a partition that wait behind open transactions.
+type Waiting struct {
+	Messages int64 // without the records of open and aborted transactions
+	End      int64 // of the log
+}
+
+// Waiting returns the partitions of a topic in which messages wait, by index. It is cheap if no
+// transaction is open.
+func (m *Machine) Waiting(t *Topic) map[int32]Waiting {
+	if t.Unstable.Load() == 0 {
 		return nil
 	}
-	for _, t := range p.transactions.forwarding {
-		if t.producerID == producerID && t.Number <= number {
-			offsets = slices.AppendSeq(offsets, t.offsets.from(0))
+	m.Lock()
+	defer m.Unlock()
+	waiting := make(map[int32]Waiting)
+	for _, p := range t.parts {
+		if p.transactions == nil {
+			continue
+		}
+		stable, o := p.Stable()
+		w := Waiting{Messages: p.Log.End() - stable - o.Above, End: p.Log.End()}
+		for _, open := range p.transactions.open {
+			for r := range open.offsets.from(0) {
+				w.Messages -= r.Last - r.First + 1
+			}
+		}
+		if w.Messages > 0 {
+			waiting[p.Index] = w
 		}
 	}
-	return offsets
+	return waiting
 }

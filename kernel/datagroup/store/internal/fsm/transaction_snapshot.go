@@ -40,7 +40,12 @@ func appendTransactionSnapshots(b []byte, list []transactionSnapshot) []byte {
 
 func (ts *transactions) appendTo(b []byte) []byte {
 	b = appendTransactionList(b, ts.open)
-	b = appendTransactionList(b, ts.forwarding)
+	b = binary.AppendUvarint(b, uint64(len(ts.forwarding)))
+	for _, r := range ts.forwarding {
+		b = binary.AppendUvarint(b, uint64(r.First))
+		b = binary.AppendUvarint(b, uint64(r.Last))
+		b = codec.AppendString(b, r.Subject)
+	}
 	b = binary.AppendUvarint(b, uint64(len(ts.excluded)))
 	for _, r := range ts.excluded {
 		b = binary.AppendUvarint(b, uint64(r.First))
@@ -88,7 +93,13 @@ func (m *Machine) decodeTransactions(d *entry.Decoder) {
 		o.commits = decodeOffsetRanges(d)
 		ts := new(transactions)
 		ts.open = decodeTransactionList(d)
-		ts.forwarding = decodeTransactionList(d)
+		for k := d.CountOf(3); k > 0 && d.Err() == nil; k-- {
+			r := ForwardRange{log.OffsetRange{First: d.Offset(), Last: d.Offset()}, d.String()}
+			if r.Last < r.First {
+				d.Fail("empty range of unforwarded records")
+			}
+			ts.forwarding = append(ts.forwarding, r)
+		}
 		for k := d.CountOf(3); k > 0 && d.Err() == nil; k-- {
 			r := excludedRange{log.OffsetRange{First: d.Offset(), Last: d.Offset()}, d.Bool()}
 			ts.excluded = append(ts.excluded, r)

@@ -1936,12 +1936,11 @@ func (x *WriteMarkers) GetNumber() uint64 {
 	return 0
 }
 
-// Forwarded releases the records that a WriteMarkers command kept.
+// Forwarded releases the records that a partition has kept for MQTT subscribers.
 type Forwarded struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partitions    []uint64               `protobuf:"varint,1,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
-	ProducerId    int64                  `protobuf:"varint,2,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
-	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	Partition     uint64                 `protobuf:"varint,4,opt,name=partition,proto3" json:"partition,omitempty"`
+	Below         int64                  `protobuf:"varint,5,opt,name=below,proto3" json:"below,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1976,23 +1975,16 @@ func (*Forwarded) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
-func (x *Forwarded) GetPartitions() []uint64 {
+func (x *Forwarded) GetPartition() uint64 {
 	if x != nil {
-		return x.Partitions
-	}
-	return nil
-}
-
-func (x *Forwarded) GetProducerId() int64 {
-	if x != nil {
-		return x.ProducerId
+		return x.Partition
 	}
 	return 0
 }
 
-func (x *Forwarded) GetNumber() uint64 {
+func (x *Forwarded) GetBelow() int64 {
 	if x != nil {
-		return x.Number
+		return x.Below
 	}
 	return 0
 }
@@ -2211,6 +2203,7 @@ type WriteMarkers_Target struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
 	Forward       bool                   `protobuf:"varint,2,opt,name=forward,proto3" json:"forward,omitempty"` // keep the committed records until a Forwarded command
+	Subject       []byte                 `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`  // whose permission is still to be checked; usually empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2257,6 +2250,13 @@ func (x *WriteMarkers_Target) GetForward() bool {
 		return x.Forward
 	}
 	return false
+}
+
+func (x *WriteMarkers_Target) GetSubject() []byte {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
 }
 
 var File_kernel_datagroup_store_internal_storepb_store_proto protoreflect.FileDescriptor
@@ -2438,20 +2438,17 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\aTTLSpan\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x10\n" +
-	"\x03ttl\x18\x03 \x01(\x12R\x03ttl\"\xa6\x01\n" +
+	"\x03ttl\x18\x03 \x01(\x12R\x03ttl\"\xc0\x01\n" +
 	"\fWriteMarkers\x12<\n" +
 	"\atargets\x18\x01 \x03(\v2\".trivium.store.WriteMarkers.TargetR\atargets\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\x1a@\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x1aZ\n" +
 	"\x06Target\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x18\n" +
-	"\aforward\x18\x02 \x01(\bR\aforward\"d\n" +
-	"\tForwarded\x12\x1e\n" +
-	"\n" +
-	"partitions\x18\x01 \x03(\x04R\n" +
-	"partitions\x12\x1f\n" +
-	"\vproducer_id\x18\x02 \x01(\x03R\n" +
-	"producerId\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06numberBGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
+	"\aforward\x18\x02 \x01(\bR\aforward\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\fR\asubject\"E\n" +
+	"\tForwarded\x12\x1c\n" +
+	"\tpartition\x18\x04 \x01(\x04R\tpartition\x12\x14\n" +
+	"\x05below\x18\x05 \x01(\x03R\x05belowJ\x04\b\x01\x10\x04BGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
 
 var (
 	file_kernel_datagroup_store_internal_storepb_store_proto_rawDescOnce sync.Once

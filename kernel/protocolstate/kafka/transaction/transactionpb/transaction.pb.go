@@ -518,6 +518,8 @@ type Offset struct {
 	Partition     *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
 	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	Order         uint64                 `protobuf:"varint,4,opt,name=order,proto3" json:"order,omitempty"`           // higher for an offset that was added later, in any open transaction
+	Superseded    bool                   `protobuf:"varint,5,opt,name=superseded,proto3" json:"superseded,omitempty"` // a later offset was committed, so this one will not be written
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -571,6 +573,20 @@ func (x *Offset) GetValue() []byte {
 		return x.Value
 	}
 	return nil
+}
+
+func (x *Offset) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *Offset) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
 }
 
 // Tenant names one incarnation of a tenant.
@@ -1529,11 +1545,15 @@ const file_kernel_protocolstate_kafka_transaction_transactionpb_transaction_prot
 	"\brevision\x18\x03 \x01(\x04R\brevision\"R\n" +
 	"\x05Group\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x125\n" +
-	"\aoffsets\x18\x02 \x03(\v2\x1b.trivium.transaction.OffsetR\aoffsets\"n\n" +
+	"\aoffsets\x18\x02 \x03(\v2\x1b.trivium.transaction.OffsetR\aoffsets\"\xa4\x01\n" +
 	"\x06Offset\x12<\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1e.trivium.transaction.PartitionR\tpartition\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\fR\x05value\"6\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12\x14\n" +
+	"\x05order\x18\x04 \x01(\x04R\x05order\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\x05 \x01(\bR\n" +
+	"superseded\"6\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\x04R\acreated\"\xb6\x01\n" +
