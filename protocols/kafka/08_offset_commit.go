@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
 // OffsetCommit, versions 0-10.
@@ -25,8 +26,9 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 		generation = -1
 	}
 	epoch, refused := c.coordinateGroup(req.Group) // before the membership check, so that a later epoch fences the commit
+	var notMember int16
 	if refused == 0 {
-		refused = int16(c.srv.groups.Commit(c.groupKey(req.Group), req.MemberID, value(req.InstanceID), generation))
+		notMember = c.checkCommitter(req, generation)
 	}
 	var commits []consumergroup.Offset
 	var stored []*int16 // error code fields of the partitions in commits
@@ -48,6 +50,8 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 				rp.ErrorCode = code
 			case qp.Partition < 0 || qp.Partition >= t.Partitions:
 				rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
+			case notMember != 0:
+				rp.ErrorCode = notMember
 			case len(value(qp.Metadata)) > consumergroup.MaxOffsetMetadata:
 				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
@@ -65,6 +69,22 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	for _, p := range stored {
 		*p = code
 	}
+}
+
+// checkCommitter returns 0 if the member that a request names may commit offsets.
+func (c *conn) checkCommitter(req *kmsg.OffsetCommitRequest, generation int32) int16 {
+	key := c.groupKey(req.Group)
+	code := int16(c.srv.groups.Commit(key, req.MemberID, value(req.InstanceID), generation))
+	if code != kerr.IllegalGeneration.Code {
+		return code
+	}
+	switch d, missing := c.describeGroup(req.Group); {
+	case missing == 0 && d.State == coordinator.Empty:
+		return kerr.UnknownMemberID.Code
+	case missing == kerr.GroupIDNotFound.Code && req.Version >= 9:
+		return missing
+	}
+	return code
 }
 
 // commitCode is groupCode for a write that is fenced by the coordinator epoch.
