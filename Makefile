@@ -106,10 +106,16 @@ test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Sp
 test-java-short: ## the part of `make test-java` that CI runs
 	$(MAKE) test-java RUN='KafkaClient|KafkaTools|SpringBoot'
 
+DIFFERENTIAL = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h ./integration/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
+
 .PHONY: test-differential
-test-differential: build ## compare SEEDS (default 300) random AMQP sequences, from FIRST (1), with RabbitMQ 4.2
-	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h -parallel 100 \
-		./integration/differential -rabbitmq "$$rabbitmq" -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
+test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2 and Kafka 4.4; PEER=rabbitmq or kafka selects one
+ifneq ($(PEER),kafka)
+	rabbitmq=$$(sh integration/differential/install.sh) && $(DIFFERENTIAL) -run MatchRabbitMQ -parallel 100 -rabbitmq "$$rabbitmq"
+endif
+ifneq ($(PEER),rabbitmq)
+	kafka=$$(sh integration/differential/kafka/install.sh) && $(DIFFERENTIAL) -run MatchKafka -parallel 16 -kafka "$$kafka"
+endif
 
 .PHONY: test-migration
 test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9

@@ -1,5 +1,6 @@
 // Package differential runs seeded random sequences of AMQP operations against
-// Trivium and RabbitMQ and compares what the clients see. Run it with
+// Trivium and RabbitMQ, and of Kafka requests against Trivium and Apache Kafka
+// (kafka_*.go), and compares what the clients see. Run it with
 // `make test-differential`; docs/internals/testing.md lists the settings.
 //
 // To cover a new feature, add a row to operations (operations.go) or to settings
