@@ -59,6 +59,7 @@ var knownDifferences = []difference{
 	differs(`OffsetFetch/.*Metadata = "", kfake null`, "as in Kafka, a missing offset has empty metadata"),
 	differs(`OffsetFetch/missing group: .*(ErrorCode = 0, kfake 69|Topics\[t\] = {}, .*)`, "as in Kafka, a missing group has no offsets and no error"),
 	differs(`(OffsetFetch|OffsetDelete|OffsetCommit)/missing (topic|partition): .*ErrorCode = (3|100), kfake 0`, "as in Kafka, topics and partitions must exist"),
+	differs(`OffsetCommit/generation of a missing group: .*ErrorCode = 69, kfake 22`, "as in Kafka, version 9 and later get GROUP_ID_NOT_FOUND"),
 	differs(`(DescribeGroups|(Share|Consumer)GroupDescribe)/.*ClientHost = "/127.0.0.1", .*`, "as in Kafka, a client host has a slash and no port"),
 	differs(`(Heartbeat|SyncGroup|LeaveGroup)/missing group: (ErrorCode = (25|0), kfake 69|Members\[<stranger>\] = {}, .*)`, "as in Kafka, a missing group means an unknown member"),
 	differs(`JoinGroup/(fenced|unknown member): MemberID = <\w+>, kfake ""`, "as in Kafka, a refused join echoes the member ID"),
