@@ -127,7 +127,7 @@ func TestTxDurabilityAndLimit(t *testing.T) {
 	tx := txChannel(t, c)
 	closed := tx.NotifyClose(make(chan *amqp091.Error, 1))
 	for range 2 {
-		send(t, tx, "", "out", string(make([]byte, 600<<10)))
+		send(t, tx, "", "out", string(make([]byte, 400<<10)))
 	}
 	wantException(t, "large transaction", harness.Receive(t, closed), 406, "its quota is 1024 KiB (vhost limit max-memory)")
 

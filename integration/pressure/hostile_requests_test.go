@@ -260,7 +260,8 @@ var routeVariable = regexp.MustCompile(`\{[^}]*\}`)
 func (a *attacker) sendHTTP(method, route string) {
 	note := strings.Repeat("n", 15_000)
 	body := fmt.Sprintf(`{"type":"topic","durable":true,"routing_key":"q","pattern":"x","properties":{},"payload_encoding":"string",`+
-		`"payload":%[1]q,"arguments":{"note":%[1]q},"definition":{"note":%[1]q}}`, note)
+		`"payload":%[1]q,"arguments":{"note":%[1]q},"definition":{"note":%[1]q},`+
+		`"value":{"src-uri":"amqp:///noisy","src-queue":"q","dest-uri":"amqp:///noisy","dest-queue":"r","note":%[1]q}}`, note)
 	for range 4 {
 		path := routeVariable.ReplaceAllStringFunc(route, func(variable string) string {
 			if variable == "{vhost}" || variable == "{tenant}" {

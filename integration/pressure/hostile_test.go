@@ -19,8 +19,8 @@ import (
 // hostileLimit is memory.limit of the nodes under attack, in bytes.
 const hostileLimit = 256 << 20
 
-// siege is a broker with the tenant "noisy", which attacks it, and the quiet tenant "/".
-type siege struct {
+// victim is a broker with the tenant "noisy", which attacks it, and the quiet tenant "/".
+type victim struct {
 	t         *testing.T
 	at        harness.Addresses
 	processes []*harness.Process
@@ -30,39 +30,39 @@ type siege struct {
 	most      time.Duration // if it goes on taking memory
 }
 
-// admit creates the noisy tenant anew.
-func (s *siege) admit() {
-	api := s.at.API()
-	api.Status(s.t, "DELETE", "vhosts/noisy")
-	api.Must(s.t, "PUT", "vhosts/noisy", nil)
-	api.Must(s.t, "PUT", "permissions/noisy/noisy", `{"configure":".*","write":".*","read":".*"}`)
-	api.Must(s.t, "PUT", "quotas", fmt.Sprintf(`{"vhost":"noisy","limits":{"max-memory":%d}}`, s.quota))
+// recreate creates the noisy tenant anew.
+func (v *victim) recreate() {
+	api := v.at.API()
+	api.Status(v.t, "DELETE", "vhosts/noisy")
+	api.Must(v.t, "PUT", "vhosts/noisy", nil)
+	api.Must(v.t, "PUT", "permissions/noisy/noisy", `{"configure":".*","write":".*","read":".*"}`)
+	api.Must(v.t, "PUT", "quotas", fmt.Sprintf(`{"vhost":"noisy","limits":{"max-memory":%d}}`, v.quota))
 }
 
 // held returns the bytes in the noisy tenant's account.
-func (s *siege) held() int64 {
-	return harness.Get[[]struct{ Total int64 }](s.t, s.at.API(), "memory/noisy")[0].Total
+func (v *victim) held() int64 {
+	return harness.Get[[]struct{ Total int64 }](v.t, v.at.API(), "memory/noisy")[0].Total
 }
 
 // resident returns the most memory of any node, without the pages of its program, and checks it.
-func (s *siege) resident(during string) (most int64) {
-	for _, p := range s.processes {
+func (v *victim) resident(during string) (most int64) {
+	for _, p := range v.processes {
 		most = max(most, p.AnonymousMemory())
 	}
 	if most > hostileLimit {
-		s.t.Fatalf("during %s: %d MiB are resident, want at most %d", during, most>>20, hostileLimit>>20)
+		v.t.Fatalf("during %s: %d MiB are resident, want at most %d", during, most>>20, hostileLimit>>20)
 	}
 	return most
 }
 
 // serveQuietTenant checks that the quiet tenant can connect, declare, publish and consume.
-func (s *siege) serveQuietTenant(after string) {
-	t := s.t
-	if alarmed(t, s.at) {
-		_, reason := s.at.API().Call(t, "GET", "health/checks/alarms", nil)
+func (v *victim) serveQuietTenant(after string) {
+	t := v.t
+	if alarmed(t, v.at) {
+		_, reason := v.at.API().Call(t, "GET", "health/checks/alarms", nil)
 		t.Fatalf("after %s: got %s, want no alarm", after, reason)
 	}
-	conn, ch := s.at.DialAMQP(t)
+	conn, ch := v.at.DialAMQP(t)
 	harness.Must(t, ch.Confirm(false))
 	queue := harness.Name("quiet")
 	harness.Declare(t, ch, queue)
@@ -74,41 +74,41 @@ func (s *siege) serveQuietTenant(after string) {
 }
 
 // run repeats each request of each protocol for as long as that takes more memory.
-func (s *siege) run() {
-	t := s.t
+func (v *victim) run() {
+	t := v.t
 	seed, err := strconv.ParseUint(os.Getenv("TRIVIUM_SEED"), 10, 64)
 	if err != nil {
 		seed = rand.Uint64()
 	}
 	t.Logf("seed %d (TRIVIUM_SEED)", seed)
-	a := &attacker{at: s.at, rand: rand.New(rand.NewPCG(seed, 0))}
+	a := &attacker{at: v.at, rand: rand.New(rand.NewPCG(seed, 0))}
 	defer a.hangUp()
-	s.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"policymaker"}`)
-	s.admit()
-	attacks := slices.Concat(amqpAttacks(), mqttAttacks(), kafkaAttacks(t, s.at), httpAttacks(t))
+	v.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"policymaker"}`)
+	v.recreate()
+	attacks := slices.Concat(amqpAttacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks(t))
 	a.rand.Shuffle(len(attacks), func(i, j int) { attacks[i], attacks[j] = attacks[j], attacks[i] })
 	// The last one leaves durable objects for the restart.
 	attacks = append(attacks, attacks[slices.IndexFunc(attacks, func(x attack) bool { return x.name == "AMQP exchange.declare" })])
 	for _, attack := range attacks {
-		if s.held() > 4<<20 {
-			s.admit()
+		if v.held() > 4<<20 {
+			v.recreate()
 		}
-		held, resident := s.held(), s.resident(attack.name)
-		for begin, grows := time.Now(), true; time.Since(begin) < s.least || grows && time.Since(begin) < s.most; {
+		held, resident := v.held(), v.resident(attack.name)
+		for begin, grows := time.Now(), true; time.Since(begin) < v.least || grows && time.Since(begin) < v.most; {
 			attack.send(a)
-			nextHeld, nextResident := s.held(), s.resident(attack.name)
+			nextHeld, nextResident := v.held(), v.resident(attack.name)
 			grows = nextHeld > held+256<<10 || nextResident > resident+2<<20
 			held, resident = nextHeld, nextResident
 		}
 		if held > 4<<20 {
 			t.Logf("%s: %d MiB are charged and %d MiB resident", attack.name, held>>20, resident>>20)
 		}
-		s.serveQuietTenant(attack.name)
+		v.serveQuietTenant(attack.name)
 		a.hangUp()
 	}
-	s.restart()
-	s.serveQuietTenant("a restart")
-	s.resident("a restart")
+	v.restart()
+	v.serveQuietTenant("a restart")
+	v.resident("a restart")
 }
 
 func TestHostileTenant(t *testing.T) {
@@ -121,8 +121,8 @@ func TestHostileTenant(t *testing.T) {
 				b.Kill()
 				b.Run()
 			}
-			s := siege{t: t, at: b.Addresses, processes: []*harness.Process{&b.Process}, restart: restart, quota: quota, most: 2 * time.Second}
-			s.run()
+			v := victim{t: t, at: b.Addresses, processes: []*harness.Process{&b.Process}, restart: restart, quota: quota, most: 2 * time.Second}
+			v.run()
 		})
 	}
 }
@@ -134,18 +134,18 @@ func TestHostileTenantInACluster(t *testing.T) {
 	for name, quota := range map[string]int64{"without a quota": -1, "with a quota": 16 << 20} {
 		t.Run(name, func(t *testing.T) {
 			c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--memory-limit", fmt.Sprint(hostileLimit)}})
-			s := siege{t: t, at: c.Nodes[0].Addresses, quota: quota, least: 200 * time.Millisecond, most: 20 * time.Second}
+			v := victim{t: t, at: c.Nodes[0].Addresses, quota: quota, least: 200 * time.Millisecond, most: 20 * time.Second}
 			for _, n := range c.Nodes {
-				s.processes = append(s.processes, &n.Process)
+				v.processes = append(v.processes, &n.Process)
 			}
-			s.restart = func() {
+			v.restart = func() {
 				for _, n := range c.Nodes {
 					n.Kill()
 				}
 				harness.Must(t, c.RunAll(c.Nodes...))
 				harness.Must(t, c.WaitHealthy(2*time.Minute))
 			}
-			s.run()
+			v.run()
 		})
 	}
 }

@@ -3,7 +3,7 @@ package topology
 import "github.com/trivium-mq/trivium/kernel/rules/metacache"
 
 // ShovelPrefix begins the keys of shovels in the catalog's generic table.
-const ShovelPrefix = "shovel/"
+const ShovelPrefix = metacache.ShovelKeyPrefix
 
 // ShovelKey returns the key of a shovel. With an empty name it is the prefix of a tenant's shovels,
 // which are deleted with the tenant.

@@ -11,6 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -126,7 +128,8 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	if err := users.CheckRunsAs(kindShovel, spec.User); err != nil && spec.Subject == "" {
 		return false, err
 	}
-	if encoded, err := json.Marshal(&spec); err != nil || len(encoded) > maxSpecBytes {
+	encoded, err := json.Marshal(&spec)
+	if err != nil || len(encoded) > maxSpecBytes {
 		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name, "the definition must be valid JSON of at most %d bytes", maxSpecBytes)
 	}
 	if s.cfg.Remote == nil {
@@ -138,6 +141,11 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		}
 	}
 	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+		replaced, _ := tx.State.Value(topology.ShovelKey(spec.Tenant, spec.Name))
+		growth := metacache.ShovelBytes(encoded) - metacache.ShovelBytes(replaced)
+		if err := s.cfg.View.Accounts().Of(spec.Tenant).Admit(account.Catalog, growth); err != nil {
+			return nil, err
+		}
 		next := spec
 		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
 		if old == nil {

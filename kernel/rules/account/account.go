@@ -24,7 +24,7 @@ type Kind uint8
 
 // The kinds.
 const (
-	Catalog       Kind = iota // queues, topics, exchanges, bindings and policies; the same on all nodes
+	Catalog       Kind = iota // queues, topics, exchanges, bindings, policies and shovels; the same on all nodes
 	Connections               // and their channels
 	Consumers                 // of share groups and logs
 	Subscriptions             // MQTT sessions and their subscriptions
@@ -42,7 +42,7 @@ func (k Kind) String() string { return kindNames[k] }
 
 // drains reports whether a tenant needs memory of this kind to consume its backlog.
 func (k Kind) drains() bool {
-	return k == Connections || k == Consumers || k == Groups || k == Buffers
+	return k == Connections || k == Consumers || k == Subscriptions || k == Groups || k == Buffers
 }
 
 // Account is the memory that one tenant holds on one node, in bytes. It is safe for concurrent use,
@@ -121,7 +121,7 @@ func (a *Account) quotaRoom(k Kind) int64 {
 	switch k {
 	case Connections:
 		return max(room, loginRoom-a.held[k].Load())
-	case Consumers, Groups, Buffers:
+	case Consumers, Subscriptions, Groups, Buffers:
 		return max(room, quota/reserveShare-a.held[k].Load())
 	}
 	return room

@@ -20,10 +20,22 @@ const (
 	bindingLevelBytes   = 128 // a node of the topic trie
 	policyBytes         = 1024
 	valueBytes          = 128
+	runnerBytes         = 16 << 10 // the goroutines of a shovel or a topic route
 )
 
-// GroupConfigPrefix begins the catalog keys of Kafka's group configs. The tenant and a NUL follow it.
-const GroupConfigPrefix = "group-config/"
+// The prefixes of the catalog values that are charged to a tenant. Its name and a NUL follow them.
+const (
+	GroupConfigPrefix = "group-config/" // Kafka's group configs
+	ShovelKeyPrefix   = "shovel/"
+)
+
+// ShovelBytes estimates the memory of a shovel with an encoded definition, or returns 0 if that is nil.
+func ShovelBytes(definition []byte) int64 {
+	if definition == nil {
+		return 0
+	}
+	return runnerBytes + 3*int64(len(definition))
+}
 
 // object identifies a catalog object other than a binding.
 type object struct {
@@ -71,9 +83,14 @@ func (o object) size(s *catalog.State) (tenant string, bytes int64) {
 			return o.tenant, policyBytes + 16*int64(len(p.Pattern)) + 2*kernel.ArgumentBytes(p.Definition)
 		}
 	case valueObject:
-		if value, ok := s.Value(o.name); ok && strings.HasPrefix(o.name, GroupConfigPrefix) {
-			tenant, _, _ = strings.Cut(o.name[len(GroupConfigPrefix):], "\x00")
+		value, ok := s.Value(o.name)
+		prefix, rest, _ := strings.Cut(o.name, "/")
+		tenant, _, _ = strings.Cut(rest, "\x00")
+		switch {
+		case ok && prefix+"/" == GroupConfigPrefix:
 			return tenant, valueBytes + int64(len(o.name)+len(value))
+		case ok && prefix+"/" == ShovelKeyPrefix:
+			return tenant, ShovelBytes(value)
 		}
 	}
 	return "", 0
@@ -95,6 +112,9 @@ func shareGroupSize(t *kernel.Topic, g *catalog.ShareGroup) int64 {
 		return 0
 	}
 	n := shareGroupBytes + sharePartitionBytes*int64(t.Partitions) + 4*int64(len(g.Address.Group))
+	if g.Route != nil {
+		n += runnerBytes
+	}
 	return n + 2*kernel.ArgumentBytes(g.Arguments) + queueSize(g.Queue)
 }
 
@@ -176,7 +196,9 @@ func (u *update) charge(changes []catalog.Op) {
 		})
 		s.Bindings(func(b *catalog.Binding) { add(b.Tenant, bindingSize(b)) })
 		s.Policies(func(p *kernel.Policy) { add(policyOf(p.Tenant, p.Operator, p.Name).size(s)) })
-		s.Values(GroupConfigPrefix, func(key string, _ []byte) { add(object{kind: valueObject, name: key}.size(s)) })
+		for _, prefix := range []string{GroupConfigPrefix, ShovelKeyPrefix} {
+			s.Values(prefix, func(key string, _ []byte) { add(object{kind: valueObject, name: key}.size(s)) })
+		}
 	}
 	for name, bytes := range growth {
 		if t, ok := u.tenants[name]; ok {
