@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
@@ -87,6 +89,10 @@ func TestKafkaRules(t *testing.T) {
 			r.endTransaction(a, true)
 			r.fetchOffsets(true)
 			r.expect("0:OK/-1/ 1:OK/-1/")
+		},
+		"DeletingUnknownConfigSucceeds": func(r *kafkaRun, _, _ *producer) {
+			r.note("delete config -> %s", r.alterConfig(kmsg.ConfigResourceTypeTopic, r.name, kmsg.IncrementalAlterConfigOpDelete, "unknown", ""))
+			r.expect(noError)
 		},
 		"CommitToMissingGroupIsNotFound": func(r *kafkaRun, _, _ *producer) {
 			r.commit("member", 1, 0, 1)

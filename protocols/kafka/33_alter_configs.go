@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -103,6 +104,7 @@ func (c *conn) alterTopic(kafkaName string, update kernel.ConfigUpdate) (code in
 			return kerr.InvalidConfig.Code, factorIsNoConfig
 		}
 	}
+	update.Changes = slices.DeleteFunc(update.Changes, deletesUnknownConfig)
 	switch err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, name, update); {
 	case err == nil:
 		return 0, ""
@@ -111,4 +113,10 @@ func (c *conn) alterTopic(kafkaName string, update kernel.ConfigUpdate) (code in
 	default:
 		return controllerCode(err), err.Error()
 	}
+}
+
+// deletesUnknownConfig reports whether a change deletes a config that no topic has, which Kafka ignores.
+func deletesUnknownConfig(change kernel.ConfigChange) bool {
+	known := func(s kernel.TopicSetting) bool { return s.Name == change.Name }
+	return change.Op == kernel.ConfigDelete && !slices.ContainsFunc(kernel.TopicSettings, known)
 }
