@@ -51,8 +51,8 @@ func TestFormatOfEntries(t *testing.T) {
 			"forget session":     ForgetCommand("s", 1),
 			"update session":     UpdateCommand("s", 1, SessionUpdate{Sequence: 2, Release: []uint16{3}, Reserve: []kernel.QoS2ID{id}, Complete: []kernel.QoS2ID{id}}),
 			"outbound QoS 2":     QoS2Command(AppendQoS2Run(nil, "s", 2, AppendQoS2Op(AppendBind(nil, id, 4, 5, 6, 7), 2, id))),
-			"write markers":      WriteMarkersCommand([]MarkerTarget{{1, true}}, record.Marker{ProducerID: 2, Commit: true}, 3),
-			"forwarded":          ForwardedCommand([]PartitionID{1}, 2, 3),
+			"write markers":      WriteMarkersCommand([]MarkerTarget{{Partition: 1, Forward: true}}, record.Marker{ProducerID: 2, Commit: true}, 3),
+			"forwarded":          ForwardedCommand(2, 9),
 		}
 	})
 }
