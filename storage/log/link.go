@@ -109,15 +109,20 @@ func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64)
 	return files, total
 }
 
-// linkBatch records that the batch at pos is not copied, if a linked file has it.
-func (lay *layout) linkBatch(from source, pos int64, length int) {
-	if body, ok := lay.linked[from.body]; ok && length >= minLinkedBatch {
-		lay.ranges = append(lay.ranges, segment.LinkedRange{
-			Pos:    pos + baseOffsetSize,
-			Offset: body.offset + from.pos + baseOffsetSize,
-			Length: uint32(length - baseOffsetSize),
-			Link:   body.link,
-		})
+// isLinked reports whether a linked file has the batch, so that it is not copied.
+func (lay *layout) isLinked(from source, length int) bool {
+	_, ok := lay.linked[from.body]
+	return ok && length >= minLinkedBatch
+}
+
+// linkedRange returns the part of the linked batch at pos that the segment leaves out.
+func (lay *layout) linkedRange(from source, pos int64, length int) segment.LinkedRange {
+	body := lay.linked[from.body]
+	return segment.LinkedRange{
+		Pos:    pos + baseOffsetSize,
+		Offset: body.offset + from.pos + baseOffsetSize,
+		Length: uint32(length - baseOffsetSize),
+		Link:   body.link,
 	}
 }
 

@@ -2,6 +2,7 @@ package log
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"slices"
 
@@ -136,23 +137,48 @@ func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 		}
 	}
 	size, length := len(lay.window), int(e.Length)
-	if size > 0 && size+length > windowBytes {
+	// Only one batch can be most of its body, so this too reads an evicted body once.
+	direct := lay.isLinked(from, length) && length > from.body.size/2
+	if size > 0 && (direct || size+length > windowBytes) {
 		if err := lay.flush(); err != nil {
 			return 0, err
 		}
 		size = 0
 	}
 	pos := lay.w.Pos() + int64(size)
+	if e.Shared {
+		lay.shared[from] = pos
+	}
+	if direct {
+		return pos, lay.appendLinked(from, e)
+	}
 	if size+length > cap(lay.window) {
 		lay.window = slices.Grow(lay.window, max(length, min(7*size, windowBytes-size))) // few steps, because each is a copy
 	}
 	lay.window = lay.window[:size+length]
-	lay.linkBatch(from, pos, length)
-	lay.pieces = append(lay.pieces, piece{from, e, size})
-	if e.Shared {
-		lay.shared[from] = pos
+	if lay.isLinked(from, length) {
+		lay.ranges = append(lay.ranges, lay.linkedRange(from, pos, length))
 	}
+	lay.pieces = append(lay.pieces, piece{from, e, size})
 	return pos, nil
+}
+
+// appendLinked adds a linked batch without copying it into the window, which must be empty.
+func (lay *layout) appendLinked(from source, e segment.Entry) error {
+	data, err := from.body.peek()
+	if err != nil {
+		return err
+	}
+	batch := data[from.pos:][:e.Length]
+	linked := lay.linkedRange(from, lay.w.Pos(), len(batch))
+	err = lay.w.Append(binary.BigEndian.AppendUint64(nil, uint64(e.Base)), 0)
+	if err == nil {
+		err = lay.w.Append(batch[baseOffsetSize:], 1, linked)
+	}
+	if err == nil && lay.pace != nil {
+		err = lay.pace(len(batch))
+	}
+	return err
 }
 
 // flush copies the pieces into the window, reading each log entry once, and writes the

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"encoding/binary"
 	"runtime"
 	"slices"
@@ -154,6 +155,10 @@ type pendingEntry struct {
 	size     int  // bytes of the entry so far, roughly
 	urgent   bool // a caller is waiting for the commit
 	proposal *proposal
+
+	// Buffers of encode: all bytes but those of the batches, and the parts of the entry.
+	framing []byte
+	parts   [][]byte
 }
 
 func (d *pendingEntry) empty() bool {
@@ -219,53 +224,48 @@ func (d *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *ba
 	}
 }
 
-// encode makes the entry. The slice is new: the log keeps it.
+// encode makes the entry. The slice is new: the log keeps it. Unlike make, bytes.Join does not clear
+// the memory first.
 func (d *pendingEntry) encode(h entry.Header) []byte {
-	var short [256]byte
-	senders := short[:0]
+	framing := h.Append(d.framing[:0])
 	for i := range d.senders {
-		senders = entry.AppendSenderSection(senders, &d.senders[i].Appends)
+		framing = entry.AppendSenderSection(framing, &d.senders[i].Appends)
 	}
-	size := entry.HeaderSize + len(senders) + len(d.trims) + len(d.settles)
-	for _, b := range d.batches {
-		size += entry.BatchSectionSize(len(b.targets), b.size())
-		size += keySectionSize(&b.key) + b.transaction.SectionSize() + entry.ForwardSectionSize(len(b.forward))
-	}
-	for _, c := range d.commands {
-		size += 1 + 5 + len(c)
-	}
-	data := append(h.Append(make([]byte, 0, size)), senders...)
+	parts, joined := d.parts[:0], 0 // framing[:joined] is in parts
 	for _, b := range d.batches {
 		if b.key.Session != "" {
-			data = entry.AppendQoS2Section(data, &b.key)
+			framing = entry.AppendQoS2Section(framing, &b.key)
 		}
 		if b.key.ID != (kernel.DedupID{}) {
-			data = entry.AppendIDSection(data, b.key.ID)
+			framing = entry.AppendIDSection(framing, b.key.ID)
 		}
 		if b.transaction.Number != 0 {
-			data = entry.AppendTransactionSection(data, &b.transaction)
+			framing = entry.AppendTransactionSection(framing, &b.transaction)
 		}
 		if len(b.forward) > 0 {
-			data = entry.AppendForwardSection(data, b.forward)
+			framing = entry.AppendForwardSection(framing, b.forward)
 		}
 		batch := b.bytes()
 		record.Stamp(batch, 0, 0)
-		data = entry.AppendBatchSection(data, b.targets, batch)
+		framing = entry.AppendBatchPrefix(framing, b.targets, len(batch))
+		parts, joined = append(parts, framing[joined:], batch), len(framing)
 	}
-	data = append(data, d.trims...) // before any seeks in the settlements
-	data = append(data, d.settles...)
+	framing = append(framing, d.trims...) // before any seeks in the settlements
+	framing = append(framing, d.settles...)
 	for _, c := range d.commands {
-		data = entry.AppendCommandSection(data, c)
+		framing = entry.AppendCommandSection(framing, c)
+	}
+	parts = append(parts, framing[joined:])
+	data := bytes.Join(parts, nil)
+	clear(parts)
+	if cap(framing) <= keepFraming {
+		d.framing, d.parts = framing, parts
 	}
 	return data
 }
 
-func (b *batch) size() int {
-	if len(b.raw) > 0 {
-		return len(b.raw)
-	}
-	return b.builder.Size()
-}
+// keepFraming is the size in bytes up to which a pending entry keeps its framing buffer.
+const keepFraming = 32 << 10
 
 func (b *batch) bytes() []byte {
 	if len(b.raw) > 0 {

@@ -636,7 +636,7 @@ func (p *proposer) recycle(d *pendingEntry) {
 	if cap(settles) > 2*settleCap {
 		settles = nil
 	}
-	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], senders: d.senders[:0], settles: settles, trims: d.trims[:0]}
+	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], senders: d.senders[:0], settles: settles, trims: d.trims[:0], framing: d.framing, parts: d.parts}
 	if len(p.spareEntries) < keepSpareEntries {
 		p.spareEntries = append(p.spareEntries, d)
 	}

@@ -82,12 +82,17 @@ func (h Header) Append(dst []byte) []byte {
 }
 
 func AppendBatchSection(dst []byte, targets []PartitionID, batch []byte) []byte {
+	return append(AppendBatchPrefix(dst, targets, len(batch)), batch...)
+}
+
+// AppendBatchPrefix appends the part of a batch section that precedes a batch of size bytes.
+func AppendBatchPrefix(dst []byte, targets []PartitionID, size int) []byte {
 	dst = append(dst, SectionBatch)
 	dst = binary.AppendUvarint(dst, uint64(len(targets)))
 	for _, p := range targets {
 		dst = binary.AppendUvarint(dst, uint64(p))
 	}
-	return codec.AppendBytes(dst, batch)
+	return binary.AppendUvarint(dst, uint64(size))
 }
 
 // BatchSectionSize is an upper bound of what AppendBatchSection adds.
