@@ -18,7 +18,7 @@ import (
 
 var (
 	kafkaPrefix = flag.String("kafka", "", "directory of the Apache Kafka to compare with")
-	warmup      = flag.Duration("warmup", 10*time.Second, "time for which each broker runs a row of BenchmarkKafka before its runs count")
+	warmup      = flag.Duration("warmup", 30*time.Second, "time per node for which Kafka runs each tool of BenchmarkKafka before runs count")
 	partitions  = flag.Int("partitions", 6, "partitions of a topic in BenchmarkKafka")
 )
 
@@ -39,6 +39,9 @@ type kafkaSystem struct {
 	processes []*harness.Process
 	startup   time.Duration // from the start of the processes until the first record is acknowledged
 	flush     *string       // flush.messages of Kafka's topics; nil for Trivium
+	// warmups holds the time for which each tool must still run, by row. Kafka's JVMs compile their code
+	// meanwhile, and share the cores to do so.
+	warmups map[string]time.Duration
 }
 
 // kafkaRow is one of Kafka's performance tools. Its run returns the figure for a number of records.
@@ -122,6 +125,10 @@ func startKafkaSystems(b *testing.B, nodes int) []*kafkaSystem {
 	defaults.connect(b, c.Nodes[0].Addresses, began)
 	synced := *defaults
 	synced.name, synced.flush = "Kafka with fsync", new("1")
+	defaults.warmups = map[string]time.Duration{}
+	for _, row := range kafkaRows {
+		defaults.warmups[row.title] = *warmup * time.Duration(nodes)
+	}
 	return []*kafkaSystem{ours, defaults, &synced}
 }
 
@@ -174,9 +181,12 @@ func measureKafkaRow(b *testing.B, title string, row kafkaRow, loads []*kafkaLoa
 		}
 		return r
 	}
-	for i := range loads {
+	for i, l := range slices.Backward(loads) {
 		run(i, "first") // it may write the backlog or set up a group
-		for began := time.Now(); time.Since(began) < *warmup; {
+		until := time.Now().Add(l.warmups[row.title])
+		delete(l.warmups, row.title)
+		run(i, "warm-up")
+		for time.Now().Before(until) {
 			run(i, "warm-up")
 		}
 	}
