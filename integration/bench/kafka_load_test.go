@@ -41,10 +41,8 @@ func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size 
 	if s.flush != nil {
 		configs["flush.messages"] = s.flush
 	}
-	_, err := s.admin.CreateTopic(b.Context(), int32(*partitions), int16(len(s.processes)), configs, l.topic)
-	harness.Must(b, err)
-	_, err = s.admin.CreateTopic(b.Context(), 1, int16(len(s.processes)), configs, l.topic+"-latency")
-	harness.Must(b, err)
+	l.createTopic(b, l.topic, *partitions, configs)
+	l.createTopic(b, l.topic+"-latency", 1, configs)
 
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
@@ -55,6 +53,21 @@ func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size 
 	harness.Must(b, err)
 	harness.Must(b, kerr.ErrorForCode(resp.Resources[0].ErrorCode))
 	return l
+}
+
+// createTopic reports whether the topic is new. It waits for the leaders: if Kafka refuses a producer's
+// first batch and accepts the second, the producer retries the first until it times out.
+func (l *kafkaLoad) createTopic(b *testing.B, name string, partitions int, configs map[string]*string) bool {
+	_, err := l.admin.CreateTopic(b.Context(), int32(partitions), int16(len(l.processes)), configs, name)
+	if errors.Is(err, kerr.TopicAlreadyExists) {
+		return false
+	}
+	harness.Must(b, err)
+	harness.Wait(b, recoveryLimit, "all partitions of "+name+" have leaders", func() bool {
+		ends, err := l.admin.ListEndOffsets(b.Context(), name)
+		return err == nil && ends.Error() == nil && len(ends[name]) == partitions
+	})
+	return true
 }
 
 // tool runs a tool, and returns the numbers that total captures and the brokers' CPU time in microseconds.
@@ -98,9 +111,7 @@ func (l *kafkaLoad) produceTo(b *testing.B, topic string, records int) kafkaResu
 // records. Kafka's two configurations share it, because flush.messages does not affect reads.
 func (l *kafkaLoad) fillBacklog(b *testing.B) int {
 	records := int(kafkaRunSeconds() * float64(min(1_000_000, 256<<20/l.size)))
-	_, err := l.admin.CreateTopic(b.Context(), int32(*partitions), int16(len(l.processes)), nil, l.backlog)
-	if !errors.Is(err, kerr.TopicAlreadyExists) {
-		harness.Must(b, err)
+	if l.createTopic(b, l.backlog, *partitions, nil) {
 		l.produceTo(b, l.backlog, records)
 	}
 	return records
