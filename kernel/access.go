@@ -46,15 +46,20 @@ const (
 // QuotaMemory limits the bytes of memory that a tenant holds on each node.
 const QuotaMemory = "max-memory"
 
+// QuotaConsumeByteRate limits the bytes per second that consumers read from logs.
+const QuotaConsumeByteRate = "max-consume-byte-rate"
+
 // The quotas that tenants and users may have, and those that may be a default for each user.
 var (
-	TenantQuotas   = []string{QuotaMessageRate, QuotaByteRate, QuotaStoredBytes, QuotaMemory, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions}
-	UserQuotas     = []string{QuotaMessageRate, QuotaByteRate, QuotaConnections, QuotaChannels, QuotaSessions, QuotaSubscriptions}
-	EachUserQuotas = []string{QuotaMessageRate, QuotaByteRate, QuotaConnections, QuotaChannels}
+	TenantQuotas   = []string{QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaStoredBytes, QuotaMemory, QuotaConnections, QuotaQueues, QuotaSessions, QuotaSubscriptions}
+	UserQuotas     = []string{QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaConnections, QuotaChannels, QuotaSessions, QuotaSubscriptions}
+	EachUserQuotas = []string{QuotaMessageRate, QuotaByteRate, QuotaConsumeByteRate, QuotaConnections, QuotaChannels}
 )
 
-// HasRate reports whether q limits a publish rate.
-func (q Quotas) HasRate() bool { return q[QuotaMessageRate] > 0 || q[QuotaByteRate] > 0 }
+// HasRate reports whether q limits a rate.
+func (q Quotas) HasRate() bool {
+	return q[QuotaMessageRate] > 0 || q[QuotaByteRate] > 0 || q[QuotaConsumeByteRate] > 0
+}
 
 // Limit returns a quota; ok is false if it is unlimited.
 func (q Quotas) Limit(name string) (limit int64, ok bool) {
@@ -83,8 +88,8 @@ func (q Quotas) Check(known []string) error {
 		if !slices.Contains(known, name) {
 			return Errorf(CodeInvalid, "", "", "unknown limit '%.64s'; the limits are %s", name, strings.Join(known, ", "))
 		}
-		if q[name] == 0 && (name == QuotaMessageRate || name == QuotaByteRate) {
-			return Errorf(CodeInvalid, "", "", "%s must not be 0; use permissions to forbid publishing", name)
+		if q[name] == 0 && (name == QuotaMessageRate || name == QuotaByteRate || name == QuotaConsumeByteRate) {
+			return Errorf(CodeInvalid, "", "", "%s must not be 0; use permissions to forbid publishing or consuming", name)
 		}
 	}
 	return nil

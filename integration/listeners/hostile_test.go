@@ -150,8 +150,8 @@ func TestConnectionStorm(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	const clients = 3000
-	// Accepted clients do not log in, so they hold their slots until this timeout.
-	b, at := harness.StartSecure(t, a, "--connections-unauthenticated-per-address", "0", "--mqtt-max-connections", "500",
+	// Accepted clients do not log in, so they hold their slots until newer ones displace them.
+	b, at := harness.StartSecure(t, a, "--mqtt-max-connections", "500",
 		"--connections-handshake-timeout", "5m")
 	calm, err := amqpClient(at.AMQP, a.Trust(), 0)
 	harness.Must(t, err)
@@ -187,11 +187,11 @@ func TestConnectionStorm(t *testing.T) {
 	close(served)
 	n := len(served)
 	t.Logf("%d connections, %d served, in %v; slowest confirm of a client connected before: %v", clients, n, took, slowest)
-	if n != 500 {
-		t.Errorf("%d of %d were served, the limit is 500", n, clients)
-	}
-	if refused := metric(t, b.HTTP, `trivium_listener_refused_total{listener="mqtt/ssl"}`); refused != clients-500 {
-		t.Errorf("%v connections refused, want all but 500", refused)
+	harness.Wait(t, harness.Timeout, "all but 500 connections to be displaced", func() bool {
+		return metric(t, b.HTTP, `trivium_listener_displaced_total{listener="mqtt/ssl"}`) == clients-500
+	})
+	if open := metric(t, b.HTTP, `trivium_listener_connections{listener="mqtt/ssl"}`); open != 500 {
+		t.Errorf("%v connections are open, want the limit of 500", open)
 	}
 	if slowest > 3*time.Second {
 		t.Errorf("a confirm took %v", slowest)

@@ -77,6 +77,9 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		}
 	}
 
+	if strings.Contains(shared.API().Anonymous().Must(t, "GET", "/metrics", nil), v.name) {
+		t.Error("the metrics name a tenant without a login")
+	}
 	metrics := shared.API().Must(t, "GET", "/metrics", nil)
 	for _, line := range []string{`trivium_quota_limit{quota="max-queues",vhost="` + v.name + `"} 6`, `trivium_quota_usage{quota="max-queues",vhost="` + v.name + `"} 1`} {
 		if !strings.Contains(metrics, line) {
@@ -155,7 +158,7 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 		"alter without a tag":    {alter(plain, "user", &user.user, kadm.AlterClientQuotaOp{Key: rate.Key, Remove: true}), kerr.ClusterAuthorizationFailed},
 		"a client ID":            {alter(admin, "client-id", nil, rate), kerr.InvalidRequest},
 		"an unknown user":        {alter(admin, "user", new("nobody"), rate), kerr.InvalidRequest},
-		"a consumer's rate":      {alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 1}), kerr.InvalidRequest},
+		"a request percentage":   {alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "request_percentage", Value: 1}), kerr.InvalidRequest},
 	} {
 		if !errors.Is(c.got, c.want) {
 			t.Errorf("%s: got %v, want %v", what, c.got, c.want)
@@ -164,5 +167,9 @@ func TestKafkaQuotaAPIs(t *testing.T) {
 	harness.Must(t, alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: rate.Key, Remove: true}))
 	if got := v.rows("quotas"); !slices.Equal(got, want[1:]) {
 		t.Errorf("quotas after the removal: got %v, want %v", got, want[1:])
+	}
+	harness.Must(t, alter(admin, "user", nil, kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 5000}))
+	if got, want := v.rows("quotas"), (row{EachUser: true, Name: "max-consume-byte-rate", Limit: 5000}); !slices.ContainsFunc(got, func(r row) bool { return r.Name == want.Name && r.Limit == want.Limit }) {
+		t.Errorf("quotas: got %v, want one like %v", got, want)
 	}
 }

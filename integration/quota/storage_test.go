@@ -231,6 +231,7 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 		harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte{byte(i)}}).FirstErr())
 	}
 	fill(t, ch, "", "ballast", amqp.Publishing{})
+	v.limit(object{"max-stored-bytes": storedLimit / 4}) // a route stops at twice the quota
 	v.api().Must(t, "PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
 		"src-uri": "amqp:///" + source.name, "src-queue": "q", "dest-uri": "amqp:///" + v.name, "dest-queue": "shoveled",
 	}})

@@ -142,7 +142,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.workers.Go(b.bootstrap)
 	b.workers.Go(b.watch)
 	if r := cfg.Registerer; r != nil {
-		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Host), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.Quotas)); err != nil {
+		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Host), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.ConsumerGroups.Metrics()), r.Register(b.Quotas)); err != nil {
 			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
 		}
 	}
@@ -168,7 +168,8 @@ func (b *Broker) startServices() {
 		Audit: cfg.Audit,
 	})
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
-		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Logger: b.log,
+		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Retention: cfg.Limits.OffsetRetention, Now: cfg.Now, Logger: b.log,
+		Storage: func(tenant string) *quota.Storage { return b.Quotas.Storage(tenant) },
 		WriteOffsets: func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error {
 			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // it is created below
 		},
@@ -191,7 +192,7 @@ func (b *Broker) startServices() {
 	})
 	b.Quotas = quota.New(quota.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Users: b.Manager, Retained: b.Retained,
-		Count: b.countUsage, Logger: b.log,
+		OffsetBytes: b.ConsumerGroups.Bytes, Count: b.countUsage, Logger: b.log,
 	})
 	b.Publish = publish.New(publish.Config{
 		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
@@ -540,6 +541,7 @@ func (b *Broker) close(ctx context.Context) error {
 		b.cfg.Registerer.Unregister(b.Inboxes)
 		b.cfg.Registerer.Unregister(b.Shovels.Metrics())
 		b.cfg.Registerer.Unregister(b.Transactions)
+		b.cfg.Registerer.Unregister(b.ConsumerGroups.Metrics())
 		b.cfg.Registerer.Unregister(b.Quotas)
 	}
 	return b.Node.Close()

@@ -95,4 +95,6 @@ type Limits struct {
 	Retained retained.Limits
 
 	Transactions transaction.Limits
+	// OffsetRetention is consumergroup.Config.Retention.
+	OffsetRetention time.Duration
 }

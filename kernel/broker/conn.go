@@ -64,7 +64,7 @@ func (b *Broker) Proxy(id kernel.Identity, info kernel.ConnectionInfo) (*Conn, e
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host)}, nil
+	return &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host, b.Quotas.Meter(client))}, nil
 }
 
 func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error), operator bool) (*Conn, error) {
@@ -77,7 +77,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host), since: b.cfg.Now(), ended: end}
+	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host, b.Quotas.Meter(client)), since: b.cfg.Now(), ended: end}
 	if err := b.clients.add(c); err != nil {
 		return nil, err
 	}

@@ -79,6 +79,9 @@ func (c *Conn) AdmitChannel(ctx context.Context) error {
 // through it, and cancel it when the connection ends.
 func (c *Conn) Throttle() quota.Throttle { return c.b.Quotas.Throttle(c.Client) }
 
+// Meter returns the meter of the connection's reads. Its consumers use it by themselves.
+func (c *Conn) Meter() *quota.Meter { return c.consumers.Meter() }
+
 // countUsage implements quota.Config.Count.
 func (b *Broker) countUsage(of quota.Subject) map[string]int64 {
 	clients := b.clients.Usage(of.Tenant, of.User, false)

@@ -31,8 +31,6 @@ func claimedUser(r *http.Request) (name string) {
 
 // connOf returns the listener's connection of a request, or nil.
 func connOf(r *http.Request) net.Conn {
-	if c, ok := r.Context().Value(clientConnKey{}).(*clientConn); ok {
-		return c.Conn
-	}
-	return nil
+	nc, _ := r.Context().Value(connKey{}).(net.Conn)
+	return nc
 }

@@ -342,7 +342,7 @@ func predeclared(name string) bool {
 }
 
 // publishQuotas would make RabbitMQ refuse the limits of a virtual host or user.
-var publishQuotas = []string{kernel.QuotaMessageRate, kernel.QuotaByteRate, kernel.QuotaStoredBytes, kernel.QuotaMemory}
+var publishQuotas = []string{kernel.QuotaMessageRate, kernel.QuotaByteRate, kernel.QuotaConsumeByteRate, kernel.QuotaStoredBytes, kernel.QuotaMemory}
 
 // splitQuotas separates the quotas of a virtual host or local user by their section.
 func splitQuotas(q kernel.Quotas) (limits, own kernel.Quotas) {

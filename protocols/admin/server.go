@@ -19,13 +19,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/admin/console"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -90,8 +90,9 @@ type Server struct {
 	table  routeTable
 	memory *memoryBudget
 
-	searches searchLimiter
-	ssoLog   zerolog.Logger // sampled, because anyone can fail to log in
+	searches    searchLimiter
+	ssoLog      zerolog.Logger // sampled, because anyone can fail to log in
+	ssoThrottle *auth.Throttle
 
 	importing chan struct{} // holds a token while a request imports definitions
 }
@@ -105,14 +106,15 @@ func NewServer(cfg Config) *Server {
 	s := &Server{
 		opened: make(chan struct{}), cfg: cfg, table: newTable(),
 		memory: newMemoryBudget(cmp.Or(cfg.Memory, defaultMemory)), importing: make(chan struct{}, 1),
-		ssoLog: cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
+		ssoLog:      cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
+		ssoThrottle: auth.NewThrottle(auth.ThrottleLimits{Floor: time.Millisecond}), // the cause of a refusal is no secret
 	}
 	s.http = &http.Server{
 		Handler:           withForwarding(withOriginCheck(withAudit(s.routes(), cfg.Audit), cfg.Log), cfg.Forwarding),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(cfg.Log),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return withClientConn(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), c)
+			return context.WithValue(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), connKey{}, c)
 		},
 	}
 	return s
@@ -147,22 +149,6 @@ func (s *Server) routes() http.Handler {
 		}
 		mux.ServeHTTP(w, r)
 	})
-}
-
-// metrics returns the handler of /metrics. It needs no login, so it is outside the memory budget.
-// The timeout handler buffers the page, so a client that does not read it delays no other.
-func (s *Server) metrics() http.Handler {
-	page := promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{})
-	building := make(chan struct{}, maxScrapes)
-	return http.TimeoutHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case building <- struct{}{}:
-			defer func() { <-building }()
-			page.ServeHTTP(w, r)
-		case <-r.Context().Done():
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	}), readTimeout, "timed out collecting metrics\n")
 }
 
 // handle returns an HTTP handler that runs fn once the Server is open.
@@ -223,7 +209,7 @@ func notFound(w http.ResponseWriter, _ *http.Request) {
 // Serve accepts connections from l. It returns nil after Shutdown, and the accept error
 // otherwise.
 func (s *Server) Serve(l net.Listener) error {
-	if err := s.http.Serve(clientListener{l}); err != nil && !errors.Is(err, http.ErrServerClosed) {
+	if err := s.http.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("http listener %s: %w", l.Addr(), err)
 	}
 	return nil
@@ -253,61 +239,10 @@ func (w lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// preAuthTimeout is the read and idle timeout of a connection that has not sent an
-// authenticated request yet.
-const preAuthTimeout = 10 * time.Second
-
-// clientListener wraps each accepted connection in a clientConn.
-type clientListener struct{ net.Listener }
-
-// Accept implements net.Listener.
-func (l clientListener) Accept() (net.Conn, error) {
-	nc, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &clientConn{Conn: nc}, nil
-}
-
-// clientConn is a client connection that tracks whether it has sent an authenticated
-// request.
-type clientConn struct {
-	net.Conn
-	authenticated atomic.Bool
-}
-
-type clientConnKey struct{}
-
-func withClientConn(ctx context.Context, nc net.Conn) context.Context {
-	return context.WithValue(ctx, clientConnKey{}, nc)
-}
-
-// SetReadDeadline implements net.Conn. It caps the deadline at preAuthTimeout until the
-// client has authenticated.
-func (c *clientConn) SetReadDeadline(t time.Time) error {
-	if !c.authenticated.Load() {
-		if soon := time.Now().Add(preAuthTimeout); t.IsZero() || t.After(soon) {
-			t = soon
-		}
-	}
-	return c.Conn.SetReadDeadline(t)
-}
-
-// markAuthenticated lifts the limits on unauthenticated connections.
-func (c *clientConn) markAuthenticated() {
-	if c.authenticated.Swap(true) {
-		return
-	}
-	listener.Authenticated(c.Conn)
-	_ = c.Conn.SetReadDeadline(time.Now().Add(readTimeout)) // if the socket is closed, the next read fails
-}
+type connKey struct{}
 
 // markAuthenticated lifts the limits on the connection of a request whose user is known.
-func markAuthenticated(r *http.Request) {
-	if c, ok := r.Context().Value(clientConnKey{}).(*clientConn); ok {
-		c.markAuthenticated()
-	}
-}
+func markAuthenticated(r *http.Request) { listener.Authenticated(connOf(r)) }
 
 // remoteOf returns the address of a request's client.
 func remoteOf(r *http.Request) net.Addr {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -100,8 +101,7 @@ func finishSSO(c *call) error {
 
 // redeem exchanges the authorization code for a token, and authenticates that.
 func (c *call) redeem(issuer *oidc.Issuer, req ssoRequest) (users.Account, error) {
-	flow := oidc.Flow{Secret: req.Secret, RedirectURI: req.RedirectURI}
-	token, err := issuer.Exchange(c.r.Context(), flow, oidc.Callback{Code: req.Code, State: req.State, Issuer: req.Issuer})
+	token, err := c.exchangeCode(issuer, req)
 	if err != nil {
 		c.s.refused.Add(1)
 		c.s.ssoLog.Warn().Err(err).Str("issuer", issuer.Name()).Stringer("peer", remoteOf(c.r)).Msg("single sign-on failed")
@@ -112,4 +112,25 @@ func (c *call) redeem(issuer *oidc.Issuer, req ssoRequest) (users.Account, error
 		err = unauthorised("The broker refused the identity provider's token. The broker's log has the reason.")
 	}
 	return account, err
+}
+
+// exchangeCode asks the provider for the token. Failures slow down further attempts from the address,
+// because anyone can make the broker call the provider in this way.
+func (c *call) exchangeCode(issuer *oidc.Issuer, req ssoRequest) (string, error) {
+	ctx := c.r.Context()
+	attempt, err := c.s.ssoThrottle.Begin(ctx, req.State, remoteOf(c.r))
+	if err != nil {
+		return "", errTooManyLogins
+	}
+	flow := oidc.Flow{Secret: req.Secret, RedirectURI: req.RedirectURI}
+	token, err := issuer.Exchange(ctx, flow, oidc.Callback{Code: req.Code, State: req.State, Issuer: req.Issuer})
+	switch {
+	case err == nil:
+		attempt.Succeed()
+	case kernel.CodeOf(err) == kernel.CodeUnavailable && ctx.Err() == nil: // not the client's doing
+		attempt.Cancel()
+	default:
+		attempt.Fail(ctx)
+	}
+	return token, err
 }

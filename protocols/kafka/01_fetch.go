@@ -73,6 +73,7 @@ type fetch struct {
 	topics      []fetchTopic
 	parts       []fetchPart // of all topics, in order
 	read        datagroup.LogRead
+	throttle    time.Duration
 
 	reservation datagroup.FetchReservation // share of the node's fetch memory
 }
@@ -121,6 +122,10 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 // writer.
 func (f *fetch) respond(ctx context.Context, w *writer) error {
 	defer f.admit(0)
+	if !f.awaitRate(ctx) { // KIP-219: no partitions, and the session is unchanged
+		f.topics, f.parts = nil, nil
+		return w.write(f.encode())
+	}
 	if err := f.readAll(ctx); err != nil {
 		return err
 	}
@@ -144,6 +149,29 @@ func (f *fetch) admit(bytes int) int {
 		f.read.Data = f.conn.srv.buffers.get(granted)
 	}
 	return granted
+}
+
+// minRateWait is how long a fetch waits for the consume rate at least, for clients that ignore the
+// throttle time.
+const minRateWait = 100 * time.Millisecond
+
+// awaitRate waits out max_wait for the consume rate, and reports whether the fetch may read.
+func (f *fetch) awaitRate(ctx context.Context) bool {
+	meter := f.conn.client.reads.Meter()
+	f.read.MaxBytes = meter.Cap(f.read.MaxBytes)
+	if meter.Pause() == 0 {
+		return true
+	}
+	begin := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, max(f.read.Wait, minRateWait))
+	defer cancel()
+	defer context.AfterFunc(f.conn.drain, cancel)()
+	if !meter.Wait(ctx) {
+		f.throttle = max(meter.Charge(0), time.Millisecond)
+		return false
+	}
+	f.read.Wait = max(f.read.Wait-time.Since(begin), 0)
+	return true
 }
 
 // readAll reads the partitions, waiting for min_bytes if necessary. On shutdown it
@@ -190,7 +218,7 @@ func (f *fetch) waitEmpty(ctx context.Context) error {
 	return nil
 }
 
-// count adds the response to the protocol's traffic counters.
+// count adds the response to the protocol's traffic counters and to the consume rate.
 func (f *fetch) count() {
 	records, bytes := 0, 0
 	for i := range f.read.Parts {
@@ -200,6 +228,7 @@ func (f *fetch) count() {
 	counters := f.conn.client.Counters()
 	counters.Out.Add(uint64(records))
 	counters.OutBytes.Add(uint64(bytes))
+	f.throttle = f.conn.client.reads.Meter().Charge(bytes)
 }
 
 // encode builds a Fetch response (versions 4-18) that references the batches in the
@@ -208,7 +237,7 @@ func (f *fetch) encode() net.Buffers {
 	flexible := f.version >= 12
 	e := fetchEncoder{flexible: flexible, dst: make([]byte, 0, 64+64*len(f.parts)+64*len(f.topics))}
 	e.dst = appendHeader(e.dst, f.correlation, flexible)
-	e.dst = kbin.AppendInt32(e.dst, 0) // throttle
+	e.dst = kbin.AppendInt32(e.dst, int32(min(f.throttle, maxThrottle)/time.Millisecond))
 	if f.version >= 7 {
 		e.dst = kbin.AppendInt16(e.dst, 0) // error
 		e.dst = kbin.AppendInt32(e.dst, sessionID(f.session))

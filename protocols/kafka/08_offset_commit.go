@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"errors"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -65,9 +67,12 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if len(commits) == 0 {
 		return
 	}
-	code := commitCode(c.client.offsets.CommitOffsets(epoch, req.Group, commits))
-	for _, p := range stored {
-		*p = code
+	err := c.client.offsets.CommitOffsets(epoch, req.Group, commits)
+	full, _ := errors.AsType[*consumergroup.FullError](err)
+	for i, p := range stored {
+		if full == nil || full.New[i] {
+			*p = commitCode(err)
+		}
 	}
 }
 

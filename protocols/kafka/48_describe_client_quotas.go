@@ -2,6 +2,8 @@ package kafka
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -14,16 +16,18 @@ import (
 //
 // v1: flexible
 //
-// The producer_byte_rate of a user is that user's kernel.QuotaByteRate, and that of the default
-// user is the default of all users. Kafka has no names for the other quotas.
+// The rates of a user are that user's quotas, and those of the default user are the defaults of all
+// users. Kafka has no names for the other quotas.
 
-// The entity types and the one supported quota.
+// The entity types.
 const (
-	entityUser       = "user"
-	entityClientID   = "client-id"
-	entityIP         = "ip"
-	producerByteRate = "producer_byte_rate"
+	entityUser     = "user"
+	entityClientID = "client-id"
+	entityIP       = "ip"
 )
+
+// clientQuotas maps Kafka's names of quotas to the kernel's.
+var clientQuotas = map[string]string{"consumer_byte_rate": kernel.QuotaConsumeByteRate, "producer_byte_rate": kernel.QuotaByteRate}
 
 func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest, resp *kmsg.DescribeClientQuotasResponse) {
 	if err := c.awaitLease(); err != nil {
@@ -40,8 +44,13 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 	}
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}
 	c.client.quotas.EachQuota(func(scope quota.Scope, quotas kernel.Quotas) {
-		rate, ok := quotas.Limit(kernel.QuotaByteRate)
-		if !ok || scope.Tenant != "" || !matchesQuotaFilter(req, scope) {
+		var values []kmsg.DescribeClientQuotasResponseEntryValue
+		for _, key := range slices.Sorted(maps.Keys(clientQuotas)) {
+			if rate, ok := quotas.Limit(clientQuotas[key]); ok {
+				values = append(values, kmsg.DescribeClientQuotasResponseEntryValue{Key: key, Value: float64(rate)})
+			}
+		}
+		if values == nil || scope.Tenant != "" || !matchesQuotaFilter(req, scope) {
 			return
 		}
 		entity := kmsg.DescribeClientQuotasResponseEntryEntity{Type: entityUser}
@@ -50,7 +59,7 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		}
 		resp.Entries = append(resp.Entries, kmsg.DescribeClientQuotasResponseEntry{
 			Entity: []kmsg.DescribeClientQuotasResponseEntryEntity{entity},
-			Values: []kmsg.DescribeClientQuotasResponseEntryValue{{Key: producerByteRate, Value: float64(rate)}},
+			Values: values,
 		})
 	})
 }

@@ -58,24 +58,29 @@ func (c *conn) alterQuota(entry *kmsg.AlterClientQuotasRequestEntry, validateOnl
 	if name := entry.Entity[0].Name; name != nil {
 		scope = quota.Scope{User: *name}
 	}
-	for i, op := range entry.Ops {
+	seen := make(map[string]bool)
+	for _, op := range entry.Ops {
 		switch {
-		case op.Key != producerByteRate:
-			return invalidQuota("quota %.64q is not supported; only %s is", op.Key, producerByteRate)
-		case i > 0:
+		case clientQuotas[op.Key] == "":
+			return invalidQuota("quota %.64q is not supported; only producer_byte_rate and consumer_byte_rate are", op.Key)
+		case seen[op.Key]:
 			return invalidQuota("quota %s appears more than once", op.Key)
 		case !op.Remove && (op.Value < 1 || op.Value >= math.MaxInt64 || op.Value != math.Trunc(op.Value)):
 			return invalidQuota("%s must be a positive whole number", op.Key)
 		}
+		seen[op.Key] = true
 	}
 	if err := scope.Check(nil); err != nil || validateOnly || len(entry.Ops) == 0 {
 		return err
 	}
-	op := entry.Ops[0]
 	return c.client.quotas.SetQuotas(c.ctx, scope, func(q kernel.Quotas) kernel.Quotas {
-		if op.Remove {
-			return q.Without(kernel.QuotaByteRate)
+		for _, op := range entry.Ops {
+			if op.Remove {
+				q = q.Without(clientQuotas[op.Key])
+			} else {
+				q = q.With(kernel.Quotas{clientQuotas[op.Key]: int64(op.Value)})
+			}
 		}
-		return q.With(kernel.Quotas{kernel.QuotaByteRate: int64(op.Value)})
+		return q
 	})
 }

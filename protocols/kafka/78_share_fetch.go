@@ -201,7 +201,8 @@ func (f *shareFetch) prepare() {
 func (f *shareFetch) acquire(ctx context.Context) {
 	s := f.session
 	records := min(int(f.req.MaxRecords), maxShareRecords)
-	bytes := min(int(f.req.MaxBytes), s.conn.srv.cfg.MaxFetchBytes)
+	meter := s.conn.client.reads.Meter()
+	bytes := meter.Cap(min(int(f.req.MaxBytes), s.conn.srv.cfg.MaxFetchBytes))
 	wait := min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, maxWait)
 	if f.failed || records <= 0 {
 		wait = 0
@@ -210,7 +211,7 @@ func (f *shareFetch) acquire(ctx context.Context) {
 	defer cancel()
 	defer context.AfterFunc(s.conn.drain, cancel)()
 	n := min(len(f.topics), records)
-	if n <= 0 {
+	if n <= 0 || !meter.Wait(ctx) {
 		<-ctx.Done()
 		return
 	}

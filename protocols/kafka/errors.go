@@ -69,6 +69,9 @@ func metadataCode(code int16) int16 {
 
 // groupCode returns the code for an error on a consumer group.
 func groupCode(err error) int16 {
+	if quota.IsFull(err) {
+		return kerr.PolicyViolation.Code
+	}
 	if err == nil {
 		return 0
 	}

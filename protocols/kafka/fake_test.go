@@ -590,6 +590,7 @@ func (n *fakeNode) Forward(context.Context, kernel.Identity, string, []byte) ([]
 }
 
 func (c *fakeClient) Throttle() quota.Throttle                   { return quota.Throttle{} }
+func (c *fakeClient) Meter() *quota.Meter                        { return new(quota.Meter) }
 func (c *fakeClient) EachQuota(func(quota.Scope, kernel.Quotas)) {}
 func (c *fakeClient) SetQuotas(context.Context, quota.Scope, func(kernel.Quotas) kernel.Quotas) error {
 	return nil

@@ -142,6 +142,7 @@ type logWriter interface {
 type logReader interface {
 	ReadLogs(ctx context.Context, r *datagroup.LogRead)
 	LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []datagroup.LogAnswer
+	Meter() *quota.Meter
 }
 
 // offsetStore holds the committed offsets of consumer groups.

@@ -10,16 +10,8 @@ import (
 	"time"
 )
 
-// Reasons for refusing a connection. Errors passed to Options.OnError wrap them.
-var (
-	// ErrBudget means that a connection limit was reached.
-	ErrBudget = errors.New("too many connections")
-	// ErrAddressBudget means that one address has too many unauthenticated connections.
-	ErrAddressBudget = errors.New("too many unauthenticated connections from one address")
-	// ErrHandshakes means that too many PROXY, TLS or WebSocket handshakes are in
-	// progress.
-	ErrHandshakes = errors.New("too many concurrent handshakes")
-)
+// ErrBudget is reported for a connection that is refused because a limit was reached.
+var ErrBudget = errors.New("too many connections")
 
 // Budget is a limit on connections open at one time. Safe for concurrent use;
 // a nil Budget has no limit.
@@ -56,11 +48,14 @@ func (b *Budget) release() {
 	}
 }
 
-// acquireAll counts one connection in every budget. If a budget is full, it counts none
-// and returns an error that wraps ErrBudget.
-func acquireAll(budgets []*Budget) error {
+// acquireAll counts one connection in every budget. A connection in u, which may be nil, gives way
+// if one is full. Otherwise acquireAll counts none and returns an error that wraps ErrBudget.
+func acquireAll(budgets []*Budget, u *Unauthenticated) error {
 	for i, b := range budgets {
-		if !b.acquire() {
+		for !b.acquire() {
+			if u.displaceFrom(b) {
+				continue
+			}
 			for _, taken := range budgets[:i] {
 				taken.release()
 			}
@@ -70,48 +65,7 @@ func acquireAll(budgets []*Budget) error {
 	return nil
 }
 
-// Addresses limits the unauthenticated connections per client address, so that one client
-// cannot use up the connection limit. IPv6 addresses are grouped by /64. It is safe for
-// concurrent use; nil means no limit.
-type Addresses struct {
-	limit int
-	mu    sync.Mutex
-	open  map[netip.Addr]int
-}
-
-// NewAddresses returns a limit of n connections per address, or nil if n <= 0.
-func NewAddresses(n int) *Addresses {
-	if n <= 0 {
-		return nil
-	}
-	return &Addresses{limit: n, open: map[netip.Addr]int{}}
-}
-
-func (a *Addresses) acquire(addr netip.Addr) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.open[addr] >= a.limit {
-		return false
-	}
-	a.open[addr]++
-	return true
-}
-
-// limitError returns ErrAddressBudget with the limit.
-func (a *Addresses) limitError() error {
-	return fmt.Errorf("%w (limit %d)", ErrAddressBudget, a.limit)
-}
-
-func (a *Addresses) release(addr netip.Addr) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.open[addr]--
-	if a.open[addr] <= 0 {
-		delete(a.open, addr)
-	}
-}
-
-// clientOf returns the key under which Addresses counts addr.
+// clientOf returns the key under which Unauthenticated counts addr.
 func clientOf(addr net.Addr) netip.Addr {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok {

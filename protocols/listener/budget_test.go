@@ -44,86 +44,96 @@ func TestClientOf(t *testing.T) {
 	}
 }
 
-// TestAddressBudget checks that only unauthenticated connections count against the limit.
-func TestAddressBudget(t *testing.T) {
-	for name, opt := range map[string]Options{"plain": {}, "staged": {Proxy: &Proxy{Trusted: loopback}}} {
-		t.Run(name, func(t *testing.T) {
-			refused := make(chan error, 1)
-			opt.Addresses = NewAddresses(1)
-			opt.OnError = func(err error) { refused <- err }
-			l := listen(t, opt)
-			accepted := make(chan net.Conn)
-			go func() {
-				defer close(accepted)
-				for {
-					c, err := l.Accept()
-					if err != nil {
-						return
-					}
-					accepted <- c
-				}
-			}()
-			open := func() net.Conn {
-				c := dial(t, l)
-				_, _ = io.WriteString(c, "hello") // may be refused
-				return c
+// budgetListener is a listener with room for some connections before their login.
+type budgetListener struct {
+	*Listener
+	t *testing.T
+}
+
+func listenWithRoom(t *testing.T, connections int64, opt Options) budgetListener {
+	opt.Unauthenticated = NewUnauthenticated(2 * connections * connectionCost)
+	return budgetListener{listen(t, opt), t}
+}
+
+// open connects and returns the server's end. client, if not empty, is named in a PROXY header.
+func (l budgetListener) open(client string) net.Conn {
+	l.t.Helper()
+	c := dial(l.t, l.Listener)
+	if client != "" {
+		_, _ = io.WriteString(c, "PROXY TCP4 "+client+" 192.0.2.200 1 2\r\n") // a failure shows in Accept
+	}
+	return l.next()
+}
+
+func (l budgetListener) next() net.Conn {
+	l.t.Helper()
+	nc, err := l.Accept()
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.t.Cleanup(func() { _ = nc.Close() })
+	return nc
+}
+
+func isClosed(nc net.Conn) bool { return nc.SetDeadline(time.Time{}) != nil }
+
+func TestOldestConnectionOfTheLargestSourceGivesWay(t *testing.T) {
+	proxy := &Proxy{Trusted: loopback, Required: true}
+	for name, l := range map[string]budgetListener{
+		"budget is full":   listenWithRoom(t, 4, Options{Proxy: proxy}),
+		"listener is full": listenWithRoom(t, 100, Options{Proxy: proxy, Budgets: []*Budget{NewBudget(5)}}),
+	} {
+		user := l.open("192.0.2.9")
+		Authenticated(user)
+		conns := []net.Conn{user, l.open("192.0.2.1"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.2")}
+		for i, nc := range conns {
+			if got, want := isClosed(nc), i == 2; got != want {
+				t.Errorf("%s: connection %d: got closed = %t, want %t", name, i, got, want)
 			}
-			open()
-			first := <-accepted
-			open()
-			if err := <-refused; !errors.Is(err, ErrAddressBudget) {
-				t.Fatal(err)
-			}
-			Authenticated(first)
-			Authenticated(first)
-			open()
-			second := <-accepted
-			_ = second.Close() // without a login
-			open()
-			third := <-accepted
-			_ = third.Close()
-			_ = first.Close()
-			if n, left := l.Stats().Open.Load(), len(opt.Addresses.open); n != 0 || left != 0 {
-				t.Errorf("got %d open connections and %d addresses, want none", n, left)
-			}
-			_ = l.Close()
-			<-accepted
-		})
+		}
 	}
 }
 
-// TestHandshakesAreBounded checks that handshakes over the limit are refused and later
-// ones succeed.
-func TestHandshakesAreBounded(t *testing.T) {
-	refused := make(chan error, 8)
+func TestFleetFromOneAddressWaitsForItsTurn(t *testing.T) {
+	const fleet = 100
+	l := listenWithRoom(t, 2, Options{HandshakeTimeout: time.Hour})
+	for range fleet {
+		dial(t, l.Listener)
+	}
+	for range fleet {
+		Authenticated(l.next())
+	}
+	if s := l.Stats(); s.Displaced.Load()+s.Refused.Load() != 0 || s.Open.Load() != fleet {
+		t.Errorf("got %d displaced, %d refused and %d open connections, want 0, 0 and %d", s.Displaced.Load(), s.Refused.Load(), s.Open.Load(), fleet)
+	}
+	if u := l.opt.Unauthenticated; u.used != 0 || len(u.sources) != 0 {
+		t.Errorf("got %d bytes of %d sources after all logins, want none", u.used, len(u.sources))
+	}
+}
+
+func TestOverdueConnectionGivesWayToAWaitingOne(t *testing.T) {
+	l := listenWithRoom(t, 1, Options{HandshakeTimeout: 50 * time.Millisecond})
+	first := l.open("")
+	l.open("")
+	if !isClosed(first) {
+		t.Error("the first connection is open, want it closed")
+	}
+}
+
+func TestInputBeforeLoginIsBounded(t *testing.T) {
+	l := listenWithRoom(t, 2, Options{})
+	c := dial(t, l.Listener)
+	go func() { _, _ = c.Write(make([]byte, 1<<20)) }() // fails when the server closes
+	if n, err := io.CopyN(io.Discard, l.next(), 1<<20); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("read %d bytes with error %v, want net.ErrClosed", n, err)
+	}
+}
+
+func TestCloseEndsHandshakesAndWaitingConnections(t *testing.T) {
 	budget := NewBudget(0)
-	l := listen(t, Options{
-		Proxy: &Proxy{Trusted: loopback, Required: true}, Budgets: []*Budget{budget}, MaxHandshakes: 2,
-		OnError: func(err error) { refused <- err },
-	})
-	slow := []net.Conn{dial(t, l), dial(t, l), dial(t, l)}
-	for _, c := range slow {
-		_, _ = io.WriteString(c, "PRO")
-	}
-	if err := <-refused; !errors.Is(err, ErrHandshakes) {
-		t.Errorf("got %v, want ErrHandshakes", err)
-	}
-	for _, c := range slow {
-		_ = c.Close()
-	}
-	for range 2 {
-		if err := <-refused; !errors.Is(err, ErrHandshake) {
-			t.Errorf("got %v, want ErrHandshake", err)
-		}
-	}
-	c := dial(t, l)
-	_, _ = io.WriteString(c, "PROXY UNKNOWN\r\n")
-	nc, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = nc.Close()
-	dial(t, l) // still in its handshake when the listener closes
+	l := listenWithRoom(t, 1, Options{Proxy: &Proxy{Trusted: loopback, Required: true}, Budgets: []*Budget{budget}}).Listener
+	dial(t, l)
+	dial(t, l) // still waits when the listener closes
 	_ = l.Close()
 	if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Accept after Close: %v", err)

@@ -2,9 +2,9 @@ package listener
 
 import (
 	"crypto/x509"
+	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 )
@@ -13,8 +13,8 @@ import (
 // the concrete type so that net.Buffers still uses writev.
 type conn struct {
 	*net.TCPConn
-	opt  *Options
-	open *atomic.Int64 // the listener's Stats.Open
+	opt      *Options
+	listener *Listener
 
 	// These fields are set before Accept returns the connection.
 	remote, local net.Addr // from the PROXY header; nil = use the socket's
@@ -24,12 +24,11 @@ type conn struct {
 	rebindable    bool // see Rebindable
 	user          string
 	chains        [][]*x509.Certificate // see PeerChains
-	client        netip.Addr
 
-	tracked         atomic.Bool // listed in ClientCertificates
-	unauthenticated atomic.Bool // counted in opt.Addresses
-	once            sync.Once
-	wait            inputWait
+	tracked atomic.Bool             // listed in ClientCertificates
+	pending atomic.Pointer[pending] // nil unless it counts against opt.Unauthenticated
+	once    sync.Once
+	wait    inputWait
 }
 
 // Read returns the read-ahead bytes first and then reads from the socket.
@@ -38,6 +37,9 @@ func (c *conn) Read(b []byte) (int, error) {
 		n := copy(b, c.head)
 		c.head = c.head[n:]
 		return n, nil
+	}
+	if p := c.pending.Load(); p != nil {
+		return c.opt.Unauthenticated.read(p, b)
 	}
 	return c.TCPConn.Read(b)
 }
@@ -72,32 +74,34 @@ func (c *conn) Close() error {
 		c.opt.TLS.opt.Clients.forget(c)
 	}
 	c.once.Do(func() {
-		c.markAuthenticated()
 		for _, b := range c.opt.Budgets {
 			b.release()
 		}
-		c.open.Add(-1)
+		c.listener.stats.Open.Add(-1)
 	})
+	c.markAuthenticated()
 	return err
 }
 
-// countUnauthenticated counts the connection in Options.Addresses. It returns false if the
-// address is at its limit.
-func (c *conn) countUnauthenticated() bool {
-	if c.opt.Addresses == nil {
-		return true
+// displace closes a connection that has lost its place before its login.
+func (c *conn) displace() {
+	l := c.listener
+	l.stats.Displaced.Add(1)
+	_ = c.Close()
+	// Not RemoteAddr, which a handshake may be setting.
+	l.report(fmt.Errorf("%s -> %s: %w", c.TCPConn.RemoteAddr(), l.Addr(), ErrDisplaced))
+}
+
+// clientChanged follows a change of c.remote.
+func (c *conn) clientChanged() {
+	if p := c.pending.Load(); p != nil {
+		c.opt.Unauthenticated.move(p)
 	}
-	c.client = clientOf(c.RemoteAddr())
-	if !c.opt.Addresses.acquire(c.client) {
-		return false
-	}
-	c.unauthenticated.Store(true)
-	return true
 }
 
 func (c *conn) markAuthenticated() {
-	if c.unauthenticated.CompareAndSwap(true, false) {
-		c.opt.Addresses.release(c.client)
+	if p := c.pending.Swap(nil); p != nil {
+		c.opt.Unauthenticated.remove(p)
 	}
 }
 
@@ -175,7 +179,7 @@ func PeerUser(nc net.Conn) (user string, ok bool) {
 }
 
 // Authenticated records that the client has logged in, so that nc no longer counts against
-// Options.Addresses. It is idempotent and ignores connections from other packages.
+// Options.Unauthenticated. It is idempotent and ignores connections from other packages.
 func Authenticated(nc net.Conn) {
 	if c := socketOf(nc); c != nil {
 		c.markAuthenticated()

@@ -75,18 +75,11 @@ func (f Forwarding) parse(element string) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(hop.Addr().Unmap().WithZone(""), hop.Port()), err == nil
 }
 
-// forward makes the client that a WebSocket request names the peer of c. It returns an error that
-// wraps ErrAddressBudget if that client has too many unauthenticated connections.
-func (c *conn) forward(f Forwarding, header http.Header) error {
+// forward makes the client that a WebSocket request names the peer of c.
+func (c *conn) forward(f Forwarding, header http.Header) {
 	peer := c.RemoteAddr()
-	client := f.Client(peer, header)
-	if client == peer {
-		return nil
+	if client := f.Client(peer, header); client != peer {
+		c.remote = client
+		c.clientChanged()
 	}
-	c.markAuthenticated() // releases the proxy's count
-	c.remote = client
-	if !c.countUnauthenticated() {
-		return c.opt.Addresses.limitError()
-	}
-	return nil
 }

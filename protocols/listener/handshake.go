@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -20,7 +22,7 @@ var ErrHandshake = errors.New("handshake")
 var ErrNoHandshake = errors.New("no handshake")
 
 // handshaker runs the handshakes between the TCP accept and Listener.Accept, each on its
-// own goroutine, with a timeout and a concurrency limit.
+// own goroutine, with a timeout. It also holds the connections that wait for Options.Unauthenticated.
 type handshaker struct {
 	l      *Listener
 	ready  chan net.Conn
@@ -59,30 +61,39 @@ func (s *handshaker) accept() {
 			close(s.broken)
 			return
 		}
-		switch added, hasCapacity := s.add(c); {
-		case !added && !hasCapacity:
-			s.l.refuse(c, fmt.Errorf("%w (limit %d)", ErrHandshakes, s.l.opt.MaxHandshakes))
-		case !added:
+		switch u := s.l.opt.Unauthenticated; {
+		case !s.add(c):
 			_ = c.Close() // the listener is closed
+		case u == nil:
+			s.start(c)
 		default:
-			s.run.Go(func() { s.prepare(c) })
+			if err := u.add(c, func() { s.start(c) }); err != nil {
+				s.remove(c)
+				s.l.refuse(c, err)
+			}
 		}
 	}
 }
 
-// add registers a connection. hasCapacity is false if MaxHandshakes is reached.
-func (s *handshaker) add(c *conn) (added, hasCapacity bool) {
+// add registers a connection. It reports false if the listener is closed.
+func (s *handshaker) add(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
-		return false, true
-	}
-	if len(s.conns) >= s.l.opt.MaxHandshakes {
-		return false, false
+		return false
 	}
 	s.conns[c] = struct{}{}
 	s.l.stats.Handshaking.Store(int64(len(s.conns)))
-	return true, true
+	return true
+}
+
+// start begins the handshakes of a registered connection.
+func (s *handshaker) start(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.ended {
+		s.run.Go(func() { s.prepare(c) })
+	}
 }
 
 func (s *handshaker) remove(c *conn) {
@@ -97,10 +108,6 @@ func (s *handshaker) prepare(c *conn) {
 	nc, err := s.handshake(c)
 	s.remove(c)
 	if err != nil {
-		if errors.Is(err, ErrAddressBudget) {
-			s.l.refuse(c, err)
-			return
-		}
 		s.l.stats.Failed.Add(1)
 		_ = c.Close()
 		if !errors.Is(err, net.ErrClosed) {
@@ -124,9 +131,7 @@ func (s *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 		if err := opt.Proxy.read(c); err != nil {
 			return nil, fmt.Errorf("PROXY: %w", err)
 		}
-	}
-	if !c.countUnauthenticated() {
-		return nil, opt.Addresses.limitError()
+		c.clientChanged()
 	}
 	nc = c
 	if opt.TLS != nil {
@@ -152,11 +157,15 @@ func (s *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 func (s *handshaker) end() {
 	s.mu.Lock()
 	s.ended = true
-	for c := range s.conns {
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	for _, c := range conns {
 		_ = c.Close() // its handshake fails
 	}
-	s.mu.Unlock()
 	s.run.Wait()
+	for _, c := range conns {
+		c.markAuthenticated() // in case it entered the budget after it was closed
+	}
 }
 
 // classify wraps a handshake error and marks peers that did not attempt a handshake, which

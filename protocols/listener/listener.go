@@ -30,16 +30,15 @@ const (
 const (
 	DefaultKeepAlive        = 30 * time.Second
 	DefaultHandshakeTimeout = 10 * time.Second
-	DefaultMaxHandshakes    = 4096
 )
 
 // Options configures a Listener. The zero value is usable.
 type Options struct {
 	// Budgets limit the open connections; all of them apply. Listeners may share a Budget.
 	Budgets []*Budget
-	// Addresses limits the unauthenticated connections per client; nil means no limit. See
-	// Authenticated.
-	Addresses *Addresses
+	// Unauthenticated limits the connections that have not logged in; nil means no limit. They
+	// also give way to new ones when one of Budgets is full. See Authenticated.
+	Unauthenticated *Unauthenticated
 	// PerSecond is the accept rate and burst size; 0 means no limit. Excess connections
 	// wait.
 	PerSecond int
@@ -52,13 +51,11 @@ type Options struct {
 	TLS *TLS
 	// WebSocket enables WebSocket framing if not nil.
 	WebSocket *WebSocket
-	// HandshakeTimeout limits the PROXY, TLS and WebSocket handshakes together; 0 means 10
-	// s. MaxHandshakes limits concurrent handshakes; 0 means 4,096.
+	// HandshakeTimeout limits the PROXY, TLS and WebSocket handshakes together; 0 means 10 s.
 	HandshakeTimeout time.Duration
-	MaxHandshakes    int
-	// OnError, if not nil, is called for each temporary accept error, refused connection
-	// (ErrBudget, ErrAddressBudget, ErrHandshakes) and failed handshake (ErrHandshake). It
-	// must not block and may be called concurrently.
+	// OnError, if not nil, is called for each temporary accept error, refused or closed connection
+	// (ErrBudget, ErrDisplaced) and failed handshake (ErrHandshake). It must not block and may be
+	// called concurrently.
 	OnError func(err error)
 }
 
@@ -69,15 +66,13 @@ func (o *Options) setDefaults() {
 	if o.HandshakeTimeout <= 0 {
 		o.HandshakeTimeout = DefaultHandshakeTimeout
 	}
-	if o.MaxHandshakes <= 0 {
-		o.MaxHandshakes = DefaultMaxHandshakes
-	}
 }
 
 // Stats holds a listener's counters. It is safe for concurrent use.
 type Stats struct {
 	Accepted    atomic.Uint64 // within the budgets
 	Refused     atomic.Uint64 // over a budget
+	Displaced   atomic.Uint64 // closed before their login to make room
 	Failed      atomic.Uint64 // failed handshakes
 	Open        atomic.Int64
 	Handshaking atomic.Int64
@@ -92,7 +87,7 @@ type Listener struct {
 	stats         Stats
 	closed        chan struct{}
 	once          sync.Once
-	handshaker    *handshaker // nil if no handshake is configured
+	handshaker    *handshaker // nil if connections need neither a handshake nor Options.Unauthenticated
 }
 
 // Listen binds addr ("host:port", port 0 picks one). Its error names the
@@ -111,7 +106,7 @@ func Listen(addr string, opt Options) (*Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w", addr, unwrapOpError(err))
 	}
 	l := &Listener{tcp: tcp.(*net.TCPListener), opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
-	if opt.Proxy != nil || opt.TLS != nil || opt.WebSocket != nil {
+	if opt.Proxy != nil || opt.TLS != nil || opt.WebSocket != nil || opt.Unauthenticated != nil {
 		l.handshaker = newHandshaker(l)
 	}
 	return l, nil
@@ -152,17 +147,11 @@ func (l *Listener) Accept() (net.Conn, error) {
 	if l.handshaker != nil {
 		return l.handshaker.next()
 	}
-	for {
-		c, err := l.accept()
-		if err != nil {
-			return nil, err
-		}
-		if !c.countUnauthenticated() {
-			l.refuse(c, l.opt.Addresses.limitError())
-			continue
-		}
-		return c, nil
+	c, err := l.accept()
+	if err != nil {
+		return nil, err
 	}
+	return c, nil
 }
 
 // accept returns the next connection that is within the budgets.
@@ -185,7 +174,7 @@ func (l *Listener) accept() (*conn, error) {
 			continue
 		}
 		pause = minPause
-		if err := acquireAll(l.opt.Budgets); err != nil {
+		if err := acquireAll(l.opt.Budgets, l.opt.Unauthenticated); err != nil {
 			l.stats.Refused.Add(1)
 			_ = tcp.Close() // nothing was written: there is no data to lose
 			l.report(fmt.Errorf("%s -> %s: %w", tcp.RemoteAddr(), l.Addr(), err))
@@ -193,7 +182,7 @@ func (l *Listener) accept() (*conn, error) {
 		}
 		l.stats.Accepted.Add(1)
 		l.stats.Open.Add(1)
-		return &conn{TCPConn: tcp, opt: &l.opt, open: &l.stats.Open}, nil
+		return &conn{TCPConn: tcp, opt: &l.opt, listener: l}, nil
 	}
 }
 

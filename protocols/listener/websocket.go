@@ -90,9 +90,7 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 	ws.SetReadLimit(limit)
 	if s := socketOf(nc); s != nil {
 		s.rebindable = w.rebindable(req)
-		if err := s.forward(w.Forwarding, req.Header); err != nil {
-			return nil, err
-		}
+		s.forward(w.Forwarding, req.Header)
 	}
 	return newWSConn(nc, below, in, ws), nil
 }

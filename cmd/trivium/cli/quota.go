@@ -17,6 +17,8 @@ const quotaHelp = `Quotas apply to the whole cluster and to all protocols.
 
   max-message-rate    messages published per second   tenant, user, each user
   max-byte-rate       bytes published per second      tenant, user, each user
+  max-consume-byte-rate
+                      bytes consumed per second       tenant, user, each user
   max-stored-bytes    bytes stored                    tenant
   max-memory          bytes of memory on each node    tenant
   max-connections     client connections              tenant, user, each user
@@ -68,7 +70,7 @@ func (a *app) quotaCommand() *cobra.Command {
 }
 
 func isByteQuota(name string) bool {
-	return name == kernel.QuotaByteRate || name == kernel.QuotaStoredBytes || name == kernel.QuotaMemory
+	return name == kernel.QuotaByteRate || name == kernel.QuotaConsumeByteRate || name == kernel.QuotaStoredBytes || name == kernel.QuotaMemory
 }
 
 func parseQuotas(args []string) (map[string]*int64, error) {

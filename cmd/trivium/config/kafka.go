@@ -17,6 +17,8 @@ type Kafka struct {
 	MaxConnections int     `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open Kafka connections; 0 = only connections.max applies"`
 	MaxBatch       Bytes   `key:"max_batch" default:"1048588" min:"1KiB" max:"16MiB" about:"maximum size of a Kafka record batch"`
 
+	OffsetsRetention time.Duration `key:"offsets_retention" default:"168h" min:"1s" about:"time after which a consumer group without members or commits loses its offsets"`
+
 	MaxTransactionTimeout time.Duration `key:"max_transaction_timeout" default:"15m" min:"1s" about:"longest transaction timeout that a Kafka producer may ask for; an open transaction delays the queues that it has written to"`
 	TransactionalIDExpiry time.Duration `key:"transactional_id_expiry" default:"168h" min:"1s" about:"time after which an unused transactional ID is deleted"`
 }

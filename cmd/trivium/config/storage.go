@@ -49,5 +49,7 @@ func (c *Config) Limits() broker.Limits {
 			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal, Overlap: c.MQTT.MaxOverlappingFilters,
 		},
 		Transactions: transaction.Limits{Timeout: c.Kafka.MaxTransactionTimeout, Expiry: c.Kafka.TransactionalIDExpiry},
+
+		OffsetRetention: c.Kafka.OffsetsRetention,
 	}
 }

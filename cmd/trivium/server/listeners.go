@@ -28,28 +28,27 @@ type boundListener struct {
 
 // binder creates listeners and holds the limits and certificates that they quota.
 type binder struct {
-	config              *config.Config
-	log                 zerolog.Logger
-	node                *listener.Budget
-	clients             *listener.Budget // all connections except HTTP
-	protocols           map[string]*listener.Budget
-	unauthenticated     *listener.Addresses
-	httpUnauthenticated *listener.Addresses          // unauthenticated HTTP connections
-	certificates        *listener.Certificates       // nil without TLS listeners
-	clientCertificates  *listener.ClientCertificates // nil without a CA
-	handshakes          *listener.Handshakes
+	config             *config.Config
+	log                zerolog.Logger
+	node               *listener.Budget
+	clients            *listener.Budget // all connections except HTTP
+	protocols          map[string]*listener.Budget
+	unauthenticated    *listener.Unauthenticated
+	certificates       *listener.Certificates       // nil without TLS listeners
+	clientCertificates *listener.ClientCertificates // nil without a CA
+	handshakes         *listener.Handshakes
 }
 
-func newBinder(c *config.Config, log zerolog.Logger) (*binder, error) {
+// newBinder returns a binder for a node whose memory limit is memory bytes, or 0 if it has none.
+func newBinder(c *config.Config, memory int64, log zerolog.Logger) (*binder, error) {
 	limit := c.Connections.Max
 	if files := connectionBudget(openFileLimit()); limit == 0 || files > 0 && files < limit {
 		limit = files
 	}
-	quota := newQuotas(limit, c.Connections.UnauthenticatedPerAddress)
 	s := &binder{
-		config: c, log: log, node: listener.NewBudget(quota.node), clients: listener.NewBudget(quota.clients),
-		unauthenticated: listener.NewAddresses(quota.unauthenticated), httpUnauthenticated: listener.NewAddresses(quota.unauthenticated),
-		handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
+		config: c, log: log, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
+		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)),
+		handshakes:      listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
 			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
 			"kafka": listener.NewBudget(c.Kafka.MaxConnections), "http": listener.NewBudget(c.HTTP.MaxConnections),
 		},
@@ -67,9 +66,8 @@ func newBinder(c *config.Config, log zerolog.Logger) (*binder, error) {
 
 // bind binds socket listener.
 func (s *binder) bind(socket config.Socket) (*listener.Listener, error) {
-	budgets, addresses := s.limits(socket.Protocol)
 	opt := listener.Options{
-		Budgets: budgets, Addresses: addresses,
+		Budgets: s.limits(socket.Protocol), Unauthenticated: s.unauthenticated,
 		PerSecond: s.config.Connections.PerSecond, HandshakeTimeout: s.config.Connections.HandshakeTimeout,
 		OnError: newAcceptLog(s.log.With().Str("listener", socket.Name).Logger()).report,
 	}
@@ -108,12 +106,12 @@ func (s *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 }
 
 // limits returns the connection limits of a protocol.
-func (s *binder) limits(protocol string) ([]*listener.Budget, *listener.Addresses) {
-	budgets := []*listener.Budget{s.node, s.protocols[protocol]}
+func (s *binder) limits(protocol string) []*listener.Budget {
+	// The narrowest comes first, because a connection that gives way in it makes room in all.
 	if protocol == "http" {
-		return budgets, s.httpUnauthenticated
+		return []*listener.Budget{s.protocols[protocol], s.node}
 	}
-	return append(budgets, s.clients), s.unauthenticated
+	return []*listener.Budget{s.protocols[protocol], s.clients, s.node}
 }
 
 // connectionBudget returns the connection limit for an open file limit, or 0 for no limit.
@@ -126,24 +124,23 @@ func connectionBudget(files uint64) int {
 	return max(int(files)-max(64, int(files/10)), 1)
 }
 
-// quotas divides the node's connection limit. Zero means no limit.
-type quotas struct {
-	node            int // all connections
-	clients         int // all except HTTP, so that an operator can connect when clients use up their quota
-	unauthenticated int // unauthenticated connections per address; HTTP has a separate quota of the same size
+// clientBudget returns the part of the node's connection limit that is not reserved for HTTP, so that
+// an operator can connect when clients have used it up. Zero means no limit.
+func clientBudget(node int) int {
+	if node == 0 {
+		return 0
+	}
+	return max(node-max(min(node/8, 64), 1), 1)
 }
 
-// newQuotas derives the quotas from the node's limit and the configured per-address limit.
-// The latter is capped at a quarter of the former.
-func newQuotas(node, unauthenticated int) quotas {
-	s := quotas{node: node, unauthenticated: unauthenticated}
-	if node > 0 {
-		s.clients = max(node-max(min(node/8, 64), 1), 1)
-		if quarter := max(node/4, 1); unauthenticated > quarter {
-			s.unauthenticated = quarter
-		}
+// loginBudget returns the bytes that connections may use before their login. The upper bound serves
+// 1,024 at once, which is as many as the login throttle queues for one address.
+func loginBudget(memory int64) int64 {
+	const least, most = 16 << 20, 128 << 20
+	if memory == 0 {
+		return most
 	}
-	return s
+	return min(max(memory/8, least), most)
 }
 
 // acceptLog logs rejected connections, at most once per acceptLogInterval for each kind of
@@ -163,7 +160,7 @@ func newAcceptLog(log zerolog.Logger) *acceptLog {
 }
 
 // rejectionKinds are rate-limited separately. All other errors share one limit.
-var rejectionKinds = []error{listener.ErrBudget, listener.ErrAddressBudget, listener.ErrHandshakes, listener.ErrHandshake}
+var rejectionKinds = []error{listener.ErrBudget, listener.ErrDisplaced, listener.ErrHandshake}
 
 func (a *acceptLog) report(err error) {
 	if errors.Is(err, listener.ErrNoHandshake) {
@@ -200,9 +197,10 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descOpen        = describe("listener_connections", "Open connections.", "listener")
-	descHandshaking = describe("listener_handshakes", "Connections in a PROXY, TLS or WebSocket handshake.", "listener")
+	descHandshaking = describe("listener_handshakes", "Connections in a PROXY, TLS or WebSocket handshake, or waiting for their turn to log in.", "listener")
 	descAccepted    = describe("listener_accepted_total", "Connections accepted.", "listener")
 	descRefused     = describe("listener_refused_total", "Connections rejected because of a connection limit.", "listener")
+	descDisplaced   = describe("listener_displaced_total", "Connections closed before their login to make room for others.", "listener")
 	descFailed      = describe("listener_handshakes_failed_total", "Connections that failed the PROXY, TLS or WebSocket handshake.", "listener")
 	descReloads     = describe("tls_reloads_total", "TLS certificate reloads, by result: replaced, or kept after an error.", "result")
 	descExpiry      = describe("tls_certificate_expiry_timestamp_seconds", "Expiry time of the TLS certificate.")
@@ -222,6 +220,7 @@ func (m *listenerMetrics) Collect(out chan<- prometheus.Metric) {
 		send(descHandshaking, prometheus.GaugeValue, float64(s.Handshaking.Load()), f.Name)
 		send(descAccepted, prometheus.CounterValue, float64(s.Accepted.Load()), f.Name)
 		send(descRefused, prometheus.CounterValue, float64(s.Refused.Load()), f.Name)
+		send(descDisplaced, prometheus.CounterValue, float64(s.Displaced.Load()), f.Name)
 		send(descFailed, prometheus.CounterValue, float64(s.Failed.Load()), f.Name)
 	}
 	if m.certificates == nil {

@@ -24,18 +24,10 @@ func TestConnectionBudget(t *testing.T) {
 	}
 }
 
-// TestConnectionQuotas checks that unauthenticated connections from one address get
-// at most a quarter of the connection limit, and that part of it is reserved for HTTP.
-func TestConnectionQuotas(t *testing.T) {
-	for _, c := range []struct {
-		node, unauthenticated int
-		want                  quotas
-	}{
-		{0, 1000, quotas{0, 0, 1000}}, {0, 0, quotas{}}, {922, 1000, quotas{922, 858, 230}}, {236, 1000, quotas{236, 207, 59}},
-		{100_000, 1000, quotas{100_000, 99_936, 1000}}, {236, 10, quotas{236, 207, 10}}, {236, 0, quotas{236, 207, 0}}, {1, 1000, quotas{1, 1, 1}},
-	} {
-		if got := newQuotas(c.node, c.unauthenticated); got != c.want {
-			t.Errorf("node limit %d, per-address limit %d: got quotas %+v, want %+v", c.node, c.unauthenticated, got, c.want)
+func TestConnectionsAreReservedForHTTP(t *testing.T) {
+	for node, want := range map[int]int{0: 0, 1: 1, 236: 207, 922: 858, 100_000: 99_936} {
+		if got := clientBudget(node); got != want {
+			t.Errorf("node limit %d: got %d connections for clients, want %d", node, got, want)
 		}
 	}
 }

@@ -171,7 +171,7 @@ func (n *process) limits(memory int64) broker.Limits {
 
 // bind binds the enabled client listeners. The broker binds the cluster listener.
 func (n *process) bind() (err error) {
-	if n.binder, err = newBinder(n.config, n.log); err != nil {
+	if n.binder, err = newBinder(n.config, limitMemory(int64(n.config.Memory.Limit)), n.log); err != nil {
 		return err
 	}
 	if n.clientCAs, err = openClientCAs(n.config.ClientCAs(), n.audit.Log, n.log); err != nil {

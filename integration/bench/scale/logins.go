@@ -25,7 +25,6 @@ func simultaneousLogins(o *options) error {
 			return err
 		}
 		n.stop(syscall.SIGTERM) // empties the caches
-		n.Argv = n.Argv[:len(n.Argv)-len(noAddressLimit)]
 		if _, err := n.start(); err != nil {
 			return err
 		}

@@ -19,12 +19,9 @@ type node struct {
 	mosquitto bool
 }
 
-// noAddressLimit lets one address open any number of connections at once.
-var noAddressLimit = []string{"--connections-unauthenticated-per-address", "0"}
-
 func newNode(o *options) (*node, error) {
 	return newNodeOf(o, func(dir string) (*harness.Broker, error) {
-		return harness.NewBroker(o.bin, filepath.Join(dir, "data"), noAddressLimit...)
+		return harness.NewBroker(o.bin, filepath.Join(dir, "data"))
 	})
 }
 

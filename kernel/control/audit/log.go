@@ -99,7 +99,7 @@ func (l *Log) admit(e *Entry, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.events[e.Event]
-	if e.Event != LoginFailed && e.Event != Denial {
+	if e.Event != LoginFailed && e.Event != Denial && !e.Failed {
 		return !e.Repeats || !s.limiter.repeated(e, now)
 	}
 	if !s.limiter.admit(e, now) {

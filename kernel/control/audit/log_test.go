@@ -131,3 +131,16 @@ func TestRepeatingEntryIsWrittenOnceAMinute(t *testing.T) {
 		t.Errorf("entries in two minutes: got %v, want 2", d.entries)
 	}
 }
+
+func TestFailedRequestsAreRateLimitedAndHideNoChange(t *testing.T) {
+	d := &disk{}
+	withLog(t, d, func(l *Log) {
+		for i := range 2500 {
+			l.Write(Entry{Event: Change, Action: "PUT /api/vhosts/" + strconv.Itoa(i), By: from(1, "nobody"), Failed: true})
+		}
+		l.Write(Entry{Event: Change, Action: "user.set", By: from(1, "nobody")})
+	})
+	if got, _ := d.count("user", "nobody"); got != perSource+1 {
+		t.Errorf("got %d entries, want %d failures and the change", got, perSource)
+	}
+}

@@ -3,6 +3,7 @@ package consume
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -45,6 +46,15 @@ func (c *Consumer) Options() kernel.ConsumerOptions {
 // SetPrefetch changes the prefetch that listings show. The caller enforces it with Credit.
 func (c *Consumer) SetPrefetch(n int) { c.prefetch.Store(int64(n)) }
 
+// Credit implements datagroup.Consumer.
+func (c *Consumer) Credit(n int) {
+	if c.receiver == nil {
+		c.Consumer.Credit(n)
+		return
+	}
+	c.receiver.pacer.credit(n)
+}
+
 // Settle implements datagroup.Consumer.
 func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	countSettled(c.counters, o, first, last)
@@ -77,10 +87,19 @@ func (c *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	c.Consumer.RejectQoS2(id, partition, offset)
 }
 
-// Acquire implements datagroup.Consumer.
+// maxAcquireWait bounds the wait for the consume rate, during which a connection reads no input.
+const maxAcquireWait = 5 * time.Second
+
+// Acquire implements datagroup.Consumer. It first waits for the consume rate.
 func (c *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+	if c.set.meter.Pause() > 0 {
+		ctx, cancel := context.WithTimeout(context.Background(), maxAcquireWait)
+		c.set.meter.Wait(ctx)
+		cancel()
+	}
 	return c.Consumer.Acquire(max, func(batch []kernel.Delivery, ready int64) {
 		c.counters.Delivered(batch, c.options.AutoSettle)
+		charge(c.set.meter, batch)
 		fn(batch, ready)
 	})
 }
@@ -108,12 +127,13 @@ func (c *Consumer) end(reason error) {
 }
 
 // StartFetch starts a fetch without blocking. The previous one must have ended. It must
-// not be called concurrently with itself or Acknowledge.
+// not be called concurrently with itself or Acknowledge. The caller waits for Set.Meter.
 func (c *Consumer) StartFetch(f kernel.Fetch) {
 	take := f.Take
 	f.Take = func(batch []kernel.Delivery) int {
 		n := take(batch)
 		c.counters.Delivered(batch[:n], false)
+		charge(c.set.meter, batch[:n])
 		return n
 	}
 	c.Consumer.(datagroup.Fetcher).StartFetch(&f)

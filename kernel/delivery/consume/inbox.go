@@ -12,6 +12,9 @@ type inboxConsumer struct {
 	receiver countingReceiver
 }
 
+// Credit implements datagroup.Consumer.
+func (c *inboxConsumer) Credit(n int) { c.receiver.pacer.credit(n) }
+
 // Settle implements datagroup.Consumer.
 func (c *inboxConsumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	countSettled(c.receiver.counters, o, first, last)

@@ -6,11 +6,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// countingReceiver counts the deliveries to a Receiver.
+// countingReceiver counts and paces the deliveries to a Receiver.
 type countingReceiver struct {
 	kernel.Receiver
 	counters *kernel.TrafficCounters
 	settles  bool // records are settled on delivery
+	pacer    pacer
 
 	mu   sync.Mutex // held while Ended is called
 	over bool       // Ended is not called any more
@@ -38,6 +39,7 @@ func (t *countingReceiver) close() {
 // Deliver implements kernel.Receiver.
 func (t *countingReceiver) Deliver(batch []kernel.Delivery) {
 	t.counters.Delivered(batch, t.settles)
+	t.pacer.delivered(batch)
 	t.Receiver.Deliver(batch)
 }
 

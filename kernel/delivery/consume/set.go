@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -26,15 +27,20 @@ type Set struct {
 	client *topology.Client
 	groups *datagroup.Client
 	host   *leader.Host
+	meter  *quota.Meter
 
 	mu        sync.Mutex
 	consumers kernel.Ordered[Consumer]
 }
 
-// NewSet returns an empty set whose consumers act with the permissions of client.
-func NewSet(client *topology.Client, groups *datagroup.Client, host *leader.Host) *Set {
-	return &Set{client: client, groups: groups, host: host}
+// NewSet returns an empty set whose consumers act with the permissions of client, and read at
+// the rate of meter.
+func NewSet(client *topology.Client, groups *datagroup.Client, host *leader.Host, meter *quota.Meter) *Set {
+	return &Set{client: client, groups: groups, host: host, meter: meter}
 }
+
+// Meter returns the meter of the connection's reads.
+func (s *Set) Meter() *quota.Meter { return s.meter }
 
 // Join adds a consumer to a share group that the user may read. With opt.Create, a missing group
 // is created and lasts while it has consumers or subscriptions. Deliveries begin with the first
@@ -68,7 +74,7 @@ func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt 
 // It checks no permissions. The consumer reads no share group, so List and Close omit it, and the
 // caller must make it leave. Errors: CodeNotFound, CodeFenced, CodeUnavailable.
 func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (datagroup.Consumer, error) {
-	c := &inboxConsumer{receiver: countingReceiver{Receiver: to, counters: s.client.Counters()}}
+	c := &inboxConsumer{receiver: countingReceiver{Receiver: to, counters: s.client.Counters(), pacer: pacer{meter: s.meter}}}
 	to = &c.receiver
 	if h, ok := c.receiver.Receiver.(kernel.Holder); ok {
 		to = countingHolder{&c.receiver, h}
@@ -80,6 +86,7 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.C
 	if err != nil {
 		return nil, err
 	}
+	c.receiver.pacer.consumer = c.Consumer
 	return c, nil
 }
 
@@ -108,7 +115,7 @@ func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarge
 	c.charged = size
 	c.SetPrefetch(opt.Prefetch)
 	if to != nil {
-		c.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
+		c.receiver = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle, pacer: pacer{meter: s.meter}}
 		if h, ok := to.(kernel.Holder); ok {
 			to = countingHolder{c.receiver, h}
 		} else {
@@ -128,6 +135,9 @@ func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarge
 	}
 	if err != nil {
 		return nil, err
+	}
+	if c.receiver != nil {
+		c.receiver.pacer.consumer = c.Consumer
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -90,7 +90,14 @@ func (a *attempt) publish(p *publish.Republisher, t *metacache.Tenant, from topo
 	list := slices.DeleteFunc(route.Appends(separate), func(to publish.Append) bool {
 		return slices.Contains(*a.reached(&to), to.Partitions()[0].Topic)
 	})
-	p.Store(list, func(results []kernel.Result) { a.finish(list, results) })
+	switch canWait := !b.Last && !b.Refused; {
+	case route.Admit(list, canWait):
+		p.Store(list, func(results []kernel.Result) { a.finish(list, results) })
+	case canWait:
+		a.retry()
+	default:
+		a.drop()
+	}
 }
 
 // reached returns the list in which the topics of an append are noted once they have the letter.

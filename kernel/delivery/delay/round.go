@@ -88,9 +88,14 @@ func (r *round) release(m *message) {
 	case !route.Routed && !route.Logged:
 		r.discard(kernel.DiscardDelayed, 1, m.Exchange, nil)
 	}
+	appends := route.Appends(false)
+	if !route.Admit(appends, true) {
+		r.postpone(m, deniedDelay)
+		return
+	}
 	route.Offer()
 	route.OfferToLogs()
-	for _, a := range route.Appends(false) {
+	for _, a := range appends {
 		r.add(m, a)
 	}
 }

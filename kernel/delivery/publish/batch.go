@@ -61,7 +61,7 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 		}
 	}
 	if st := p.s.cfg.Quotas.Storage(p.tenant.Name()); st != nil {
-		if err := st.Admit(len(batch), p.essential, p.stop); err != nil {
+		if err := st.Admit(len(batch), p.class, p.stop); err != nil {
 			return err
 		}
 	}

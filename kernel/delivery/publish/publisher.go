@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
@@ -38,8 +39,8 @@ type Publisher struct {
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
-	// essential is passed to quota.Storage.Admit for all publishes.
-	essential bool
+	// class is passed to quota.Storage.Admit for all publishes.
+	class quota.Class
 
 	// These belong to the current publish.
 	opt        Options

@@ -31,8 +31,8 @@ type Message struct {
 	Logged []string
 }
 
-// Republisher routes and stores Messages as a Publisher does those of a client. It checks neither
-// alarms nor quotas, and leaves retries to its caller, which has the original. It is not safe for
+// Republisher routes and stores Messages as a Publisher does those of a client. It checks no
+// alarms, and leaves Route.Admit and retries to its caller, which has the original. It is not safe for
 // concurrent use.
 type Republisher struct {
 	writer appender

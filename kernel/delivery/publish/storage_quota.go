@@ -10,16 +10,17 @@ import (
 // one. A full tenant still accepts them for a while; see quota.Storage.Admit. Call it before
 // publishing. It returns p.
 func (p *Publisher) Essential() *Publisher {
-	p.essential = true
+	p.class = quota.Essential
 	return p
 }
 
+// Transfers marks the publishes as messages that are removed from another queue of the tenant; see
+// quota.Transfer. Call it before publishing.
+func (p *Publisher) Transfers() { p.class = quota.Transfer }
+
 // admitRecord applies a storage quota to p.appends of r. A record that is not stored always passes.
 func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
-	copies := 0
-	for i := range p.appends {
-		copies += len(p.appends[i].Partitions())
-	}
+	copies := countCopies(p.appends)
 	deletesRetained := p.opt.Retain && len(r.Value) == 0
 	if p.opt.Retain && !deletesRetained {
 		copies++
@@ -27,10 +28,41 @@ func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
 	if copies == 0 {
 		return nil
 	}
+	class := p.class.ForCopies(copies)
+	mayBeStored := p.opt.QoS2 != nil && p.opt.QoS2.Repeat()
+	if deletesRetained || mayBeStored {
+		class = max(class, quota.Essential)
+	}
+	return st.Admit(copies*storedSize(r), class, p.stop)
+}
+
+// Admit applies the storage quota to appends of the route, and reports whether they may be stored. If
+// not, the message must wait at its source. One that cannot wait is refused only if the tenant is full.
+// Admit does not block.
+func (r *Route) Admit(list []Append, canWait bool) bool {
+	st := r.s.cfg.Quotas.Storage(r.tenant.Name())
+	if st == nil || len(list) == 0 {
+		return true
+	}
+	copies := countCopies(list)
+	size, class := copies*storedSize(r.msg.Record), quota.Transfer.ForCopies(copies)
+	if canWait {
+		return st.TryAdmit(size, class)
+	}
+	return st.Admit(size, class, closed) == nil
+}
+
+func countCopies(list []Append) (n int) {
+	for i := range list {
+		n += len(list[i].Partitions())
+	}
+	return n
+}
+
+func storedSize(r *kernel.Record) int {
 	size := record.HeaderSize + len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
 		size += len(h.Key) + len(h.Value)
 	}
-	mayBeStored := p.opt.QoS2 != nil && p.opt.QoS2.Repeat()
-	return st.Admit(copies*size, p.essential || deletesRetained || mayBeStored, p.stop)
+	return size
 }

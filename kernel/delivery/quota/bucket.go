@@ -14,6 +14,9 @@ const (
 	units
 )
 
+// unitConsumed is the unit of a Meter.
+const unitConsumed = units
+
 const (
 	// burst is how long the buckets of all nodes together save an unused rate.
 	burst = time.Second
@@ -88,6 +91,21 @@ func (b *bucket) take(n float64, now time.Time) (ticket float64, ready, ok bool)
 		b.used += n
 	}
 	return ticket, ready, true
+}
+
+// charge takes n tokens that have been used already, and returns the least time until the bucket is
+// out of debt. ok is false if the bucket is retired.
+func (b *bucket) charge(n float64, now time.Time) (debt time.Duration, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.retired {
+		return 0, false
+	}
+	b.fill(now)
+	b.taken += n
+	b.used += n
+	b.starved = b.starved || b.taken > b.earned
+	return b.timeFor(b.taken), true
 }
 
 // poll returns 0 if a ticket for n tokens is ready. Otherwise it returns the least time that it

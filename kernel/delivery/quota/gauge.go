@@ -100,7 +100,7 @@ func (s *Service) measureGroup(l *leader.Leader) (group *quotapb.GroupBytes, ok 
 	group = &quotapb.GroupBytes{Group: loc.Group}
 	for i, stored := range sizes {
 		if t, ok := s.cfg.View.Tenant(tenants[i]); ok && t.Home() == loc {
-			stored.Kept += s.cfg.Retained.Bytes(t)
+			stored.Kept += s.cfg.Retained.Bytes(t) + s.cfg.OffsetBytes(tenants[i])
 		}
 		if stored.Kept+stored.History > 0 {
 			group.Tenants = append(group.Tenants, &quotapb.TenantBytes{Tenant: []byte(tenants[i]), Kept: stored.Kept, History: stored.History})

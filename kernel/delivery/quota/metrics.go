@@ -17,10 +17,12 @@ var (
 	descNoMemory = prometheus.NewDesc("trivium_vhost_memory_refused_total", "Requests that were refused because their vhost may hold no more memory.", []string{"vhost"}, nil)
 	descDelayed  = prometheus.NewDesc("trivium_quota_delayed_total", "Publishes that had to wait for the rate of their user or vhost.", []string{"vhost"}, nil)
 	descRefused  = prometheus.NewDesc("trivium_quota_refused_total", "Publishes that were refused because their vhost was full.", []string{"vhost"}, nil)
+
+	descDelayedReads = prometheus.NewDesc("trivium_quota_delayed_reads_total", "Reads that made consumers wait for the rate of their user or vhost.", []string{"vhost"}, nil)
 )
 
 // counters holds the totals of one tenant on this node.
-type counters struct{ delayed, refused atomic.Uint64 }
+type counters struct{ delayed, delayedReads, refused atomic.Uint64 }
 
 func (s *Service) countersOf(tenant string) *counters {
 	c, ok := s.counters.Load(tenant)
@@ -32,7 +34,7 @@ func (s *Service) countersOf(tenant string) *counters {
 
 // Describe implements prometheus.Collector.
 func (s *Service) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLimit, descUsage, descMemory, descNoMemory, descDelayed, descRefused} {
+	for _, d := range []*prometheus.Desc{descLimit, descUsage, descMemory, descNoMemory, descDelayed, descDelayedReads, descRefused} {
 		ch <- d
 	}
 }
@@ -53,6 +55,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		if v, ok := s.counters.Load(t.Name); ok {
 			c := v.(*counters)
 			ch <- prometheus.MustNewConstMetric(descDelayed, prometheus.CounterValue, float64(c.delayed.Load()), label)
+			ch <- prometheus.MustNewConstMetric(descDelayedReads, prometheus.CounterValue, float64(c.delayedReads.Load()), label)
 			ch <- prometheus.MustNewConstMetric(descRefused, prometheus.CounterValue, float64(c.refused.Load()), label)
 		}
 		if len(t.Quotas) == 0 {

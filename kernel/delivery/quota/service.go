@@ -1,8 +1,8 @@
-// Package quota defines the quotas of tenants and users, and enforces those on publishing.
+// Package quota defines the quotas of tenants and users, and enforces those on rates and storage.
 //
 // A publish rate is a token bucket on each node that has publishers. The nodes announce their
 // demand to each other, and each fills its bucket with its share of the rate. A [Throttle] tells an
-// adapter how long a publish has to wait.
+// adapter how long a publish has to wait, and a [Meter] when a consumer may read.
 //
 // Stored bytes are measured by the leaders of the data groups, and every node polls them. A
 // [Storage] refuses publishes while its tenant is full. The leaders trim default replay history
@@ -48,6 +48,8 @@ type Config struct {
 	Topology   *topology.Service
 	Users      *users.Manager
 	Retained   *retained.Service
+	// OffsetBytes returns the size of a tenant's consumer group offsets at the leader of its home group.
+	OffsetBytes func(tenant string) int64
 	// Count returns this node's part of a subject's connections, channels, sessions and
 	// subscriptions, by quota name. It is first called after Start.
 	Count  func(Subject) map[string]int64

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"errors"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +17,33 @@ const (
 	pollWait = time.Second
 	// overdraft is the multiple of its quota up to which a tenant may store essential messages.
 	overdraft = 2
+	// minTransferRoom is the least room for transfers whose originals have not been freed yet.
+	minTransferRoom = 16 << 20
 )
+
+// Class says up to which size a tenant may store a write.
+type Class uint8
+
+// The classes.
+const (
+	// Ordinary writes are admitted up to the quota.
+	Ordinary Class = iota
+	// Essential writes are those whose refusal would lose data or keep the tenant full. They are
+	// admitted up to twice the quota.
+	Essential
+	// Transfer is an essential write that replaces a stored message with one copy. Whether that frees
+	// the original depends on retention and on other consumers. So transfers are admitted at any size,
+	// but only until the tenant has grown by its quota since it was last smallest beyond twice that.
+	Transfer
+)
+
+// ForCopies returns the class of a write that stores so many copies.
+func (c Class) ForCopies(n int) Class {
+	if c == Transfer && n > 1 {
+		return Essential
+	}
+	return c
+}
 
 // fullObject is kernel.Error.Object of the refusals of a full tenant.
 const fullObject = "quota"
@@ -37,8 +64,9 @@ type Storage struct {
 	loggedAt time.Time // when it was last logged as full; only the poller uses it
 
 	// These are the results of the last poll.
-	stored    atomic.Int64 // without default replay history
-	allowance atomic.Int64 // what this node may admit until the next one
+	stored atomic.Int64 // without default replay history
+	nodes  atomic.Int64 // that share the room; 0 before the first poll
+	lowest atomic.Int64 // of stored since it reached twice the quota; 0 while it is less
 
 	admitted atomic.Int64 // since the last poll began
 }
@@ -60,21 +88,54 @@ func (s *Service) Storage(tenant string) *Storage {
 	return (*tenants)[tenant]
 }
 
+// bound returns the size at which writes of a class are refused.
+func (st *Storage) bound(c Class) int64 {
+	limit := min(st.limit, math.MaxInt64/(2*overdraft))
+	switch c {
+	case Essential:
+		return overdraft * limit
+	case Transfer:
+		return max(overdraft*limit, st.lowest.Load()) + max(limit, minTransferRoom)
+	}
+	return limit
+}
+
+// check returns the refusal if the tenant is full for a class. Otherwise it reports whether this node
+// has admitted less than its share of the room at the last poll.
+func (st *Storage) check(c Class) (allowed bool, err error) {
+	room := st.bound(c) - st.stored.Load()
+	if room <= 0 {
+		st.counters.refused.Add(1)
+		return false, st.refusal
+	}
+	nodes := st.nodes.Load()
+	room = max(room, int64(float64(st.limit)*minAllowance))
+	return nodes > 0 && st.admitted.Load() < max(room/nodes, 1), nil
+}
+
+// TryAdmit is Admit for a caller that must not wait, and tries again later if the result is false.
+func (st *Storage) TryAdmit(n int, c Class) bool {
+	allowed, err := st.check(c)
+	if allowed {
+		st.admitted.Add(int64(n))
+	} else if err == nil {
+		kernel.Signal(st.poller.wake)
+	}
+	return allowed
+}
+
 // Admit returns an error for which IsFull is true if the tenant may not store n more bytes. If this
-// node has admitted what the last poll allowed, Admit waits for the next one, or until stop is closed.
-//
-// An essential message is one whose refusal would lose it or keep the tenant full. It is admitted
-// until the tenant stores twice its quota.
-func (st *Storage) Admit(n int, essential bool, stop <-chan struct{}) error {
+// node has admitted what the last poll allowed, Admit waits for the next one. It admits the bytes
+// when stop is closed.
+func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
 	var giveUp <-chan time.Time
 	for waiting := true; ; {
 		polled := *st.poller.polled.Load()
-		stored := st.stored.Load()
-		if stored >= st.limit && (!essential || stored/overdraft >= st.limit) {
-			st.counters.refused.Add(1)
-			return st.refusal
+		allowed, err := st.check(c)
+		if err != nil {
+			return err
 		}
-		if !waiting || st.admitted.Load() < st.allowance.Load() {
+		if allowed || !waiting {
 			st.admitted.Add(int64(n))
 			return nil
 		}
@@ -98,8 +159,12 @@ func (st *Storage) Admit(n int, essential bool, stop <-chan struct{}) error {
 // update applies a poll. covered is the value of admitted when it began, and nodes is the number of
 // nodes that share the room.
 func (st *Storage) update(stored, covered int64, nodes int) {
-	room := max(st.limit-stored, int64(float64(st.limit)*minAllowance))
+	if stored < st.bound(Essential) {
+		st.lowest.Store(0)
+	} else if lowest := st.lowest.Load(); lowest == 0 || stored < lowest {
+		st.lowest.Store(stored)
+	}
 	st.stored.Store(stored)
-	st.allowance.Store(max(room/int64(nodes), 1))
+	st.nodes.Store(int64(nodes))
 	st.admitted.Add(-covered)
 }

@@ -90,6 +90,7 @@ func (s *Service) localUsage(subject Subject) map[string]int64 {
 	for unit, name := range rateQuotas {
 		usage[name] = int64(math.Round(s.rates.usage(rateKey{subject, unit})))
 	}
+	usage[kernel.QuotaConsumeByteRate] = int64(math.Round(s.rates.usage(rateKey{subject, unitConsumed})))
 	if t, ok := s.cfg.View.Tenant(subject.Tenant); ok {
 		usage[kernel.QuotaStoredBytes] = s.gauge.ledBytes(subject.Tenant)
 		addMemory(usage, t.Account())

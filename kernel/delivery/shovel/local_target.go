@@ -42,11 +42,13 @@ func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget
 	}
 	t.confirms = NewConfirms(t.classify)
 	t.publisher = s.cfg.Publish.NewShovelPublisher(c, ctx.Done(), t.confirms, true)
+	t.throttle = s.cfg.Quotas.Throttle(c)
 	switch {
-	case spec.Source.Remote() || spec.Source.Tenant != spec.Target.Tenant:
-		t.throttle = s.cfg.Quotas.Throttle(c) // the messages are new to the tenant
+	case spec.Source.Remote() || spec.Source.Tenant != spec.Target.Tenant: // the messages are new to the tenant
 	case spec.Consumes():
-		t.publisher.Essential() // the tenant's backlog may drain only through this shovel
+		t.publisher.Transfers() // the tenant's backlog may drain only through this shovel
+	default:
+		t.publisher.Essential() // retention does not wait for the shovel
 	}
 	return t, nil
 }

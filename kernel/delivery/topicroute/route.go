@@ -98,7 +98,7 @@ func (r *routeTask) OpenTarget(ctx context.Context) (shovel.Target, error) {
 	t.confirms = shovel.NewConfirms(t.classify)
 	// A full queue blocks a route to an exchange, and the retries must not fill its other
 	// queues. It does not block a route to MQTT, where one client could stop all others.
-	t.publisher = r.s.cfg.Publish.NewShovelPublisher(r.client, ctx.Done(), t.confirms, r.route.ToExchange)
+	t.publisher = r.s.cfg.Publish.NewShovelPublisher(r.client, ctx.Done(), t.confirms, r.route.ToExchange).Essential()
 	return t, nil
 }
 

@@ -7,8 +7,11 @@ rule_files:
   - alerts.yml
 
 scrape_configs:
-  # Node metrics. List every node.
+  # Node metrics. List every node. Without the login, those of tenants are left out.
   - job_name: trivium
+    basic_auth:
+      username: prometheus
+      password_file: trivium-password
     static_configs:
       - targets: ["127.0.0.1:15672"]
 

@@ -3,6 +3,7 @@ package oidc
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
@@ -24,6 +25,9 @@ func (m ClaimMapping) name(c *claims) string { return c.text(m.Name) }
 
 func (m ClaimMapping) convert(c *claims, audience string) (*auth.Claims, error) {
 	out := &auth.Claims{Name: m.name(c), Issued: c.IssuedAt.Time(), Expires: c.Expiry.Time()}
+	if out.Issued.IsZero() { // it may be older than any revocation
+		out.Issued = time.Unix(0, 0)
+	}
 	if out.Name == "" {
 		return nil, refusal("the token has no claim '%s' with a name", m.Name)
 	}

@@ -27,8 +27,9 @@ const (
 type Demand_Unit int32
 
 const (
-	Demand_MESSAGES Demand_Unit = 0
-	Demand_BYTES    Demand_Unit = 1
+	Demand_MESSAGES       Demand_Unit = 0
+	Demand_BYTES          Demand_Unit = 1
+	Demand_CONSUMED_BYTES Demand_Unit = 2
 )
 
 // Enum value maps for Demand_Unit.
@@ -36,10 +37,12 @@ var (
 	Demand_Unit_name = map[int32]string{
 		0: "MESSAGES",
 		1: "BYTES",
+		2: "CONSUMED_BYTES",
 	}
 	Demand_Unit_value = map[string]int32{
-		"MESSAGES": 0,
-		"BYTES":    1,
+		"MESSAGES":       0,
+		"BYTES":          1,
+		"CONSUMED_BYTES": 2,
 	}
 )
 
@@ -593,14 +596,15 @@ const file_kernel_delivery_quota_quotapb_quota_proto_rawDesc = "" +
 	"\x04user\x18\x02 \x01(\fR\x04user\"Y\n" +
 	"\fAnnouncement\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\rR\aprocess\x12/\n" +
-	"\ademands\x18\x02 \x03(\v2\x15.trivium.quota.DemandR\ademands\"\x9f\x01\n" +
+	"\ademands\x18\x02 \x03(\v2\x15.trivium.quota.DemandR\ademands\"\xb3\x01\n" +
 	"\x06Demand\x120\n" +
 	"\asubject\x18\x01 \x01(\v2\x16.trivium.quota.SubjectR\asubject\x12.\n" +
 	"\x04unit\x18\x02 \x01(\x0e2\x1a.trivium.quota.Demand.UnitR\x04unit\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x01R\x04rate\"\x1f\n" +
+	"\x04rate\x18\x03 \x01(\x01R\x04rate\"3\n" +
 	"\x04Unit\x12\f\n" +
 	"\bMESSAGES\x10\x00\x12\t\n" +
-	"\x05BYTES\x10\x01\"X\n" +
+	"\x05BYTES\x10\x01\x12\x12\n" +
+	"\x0eCONSUMED_BYTES\x10\x02\"X\n" +
 	"\vMeasurement\x121\n" +
 	"\x06groups\x18\x01 \x03(\v2\x19.trivium.quota.GroupBytesR\x06groups\x12\x16\n" +
 	"\x06reused\x18\x02 \x01(\bR\x06reused\"X\n" +

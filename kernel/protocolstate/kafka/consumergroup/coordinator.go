@@ -74,7 +74,7 @@ func (s *Service) forGroup(by Epoch, group string) (*epoch, error) {
 	return s.current(by)
 }
 
-// Commit stores a group's offsets atomically. Errors: CodeTooLarge (metadata).
+// Commit stores a group's offsets atomically. Errors: CodeTooLarge (metadata), *FullError.
 func (s *Service) Commit(by Epoch, group string, offsets []Offset) error {
 	e, err := s.forGroup(by, group)
 	if err != nil {
@@ -141,7 +141,13 @@ func (s *Service) PutMetadata(ctx context.Context, by Epoch, group string, value
 	if !e.store.leader.Store().HasSpace(len(value)) {
 		return kernel.Errorf(kernel.CodePressure, "", "", "no disk space for consumer group metadata")
 	}
-	return e.store.leader.Put(ctx, []kernel.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}})
+	writes := []kernel.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}}
+	if value != nil { // also stored when the last member leaves
+		writes = append(writes, e.store.activity(e.tenant, group))
+	}
+	e.store.writing.RLock()
+	defer e.store.writing.RUnlock()
+	return e.store.leader.Put(ctx, writes)
 }
 
 // StoredGroups returns the names of the groups that have offsets, and of up to 10,000 groups

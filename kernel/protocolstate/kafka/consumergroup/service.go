@@ -6,15 +6,19 @@
 package consumergroup
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -30,7 +34,12 @@ type Config struct {
 	Members func(metadata []byte) []kernel.GroupMember
 	// WriteOffsets is transaction.Service.WriteOffsets.
 	WriteOffsets func(ctx context.Context, l *leader.Leader, tenant string, created uint64, group string, entries []kernel.KV) error
-	Logger       zerolog.Logger
+	// Storage is quota.Service.Storage.
+	Storage func(tenant string) *quota.Storage
+	// Retention is how long a group without members or commits keeps its offsets; 0 is 7 days.
+	Retention time.Duration
+	Now       func() time.Time
+	Logger    zerolog.Logger
 }
 
 // Service is a node's access to consumer groups. It is safe for concurrent use.
@@ -41,6 +50,7 @@ type Service struct {
 	sweeper   *leader.Sweeper
 	size      atomic.Pointer[func(tenant, group string) int]
 	handler   atomic.Pointer[Handler]
+	expired   prometheus.Counter
 
 	mu        sync.Mutex
 	epochs    map[string]*epoch // by tenant
@@ -49,8 +59,9 @@ type Service struct {
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, epochs: make(map[string]*epoch)}
-	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*state]{Open: s.open})
+	cfg.Retention = cmp.Or(cfg.Retention, defaultRetention)
+	s := &Service{cfg: cfg, expired: newExpiredCounter(), epochs: make(map[string]*epoch)}
+	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*state]{Open: s.open, Run: (*state).run})
 	s.sweeper = leader.NewSweeper(cfg.Host, "the consumer group offsets of deleted topics", sweepPause, s.sweep)
 	s.stopWatch = cfg.View.Watch(s.watch)
 	return s
@@ -60,6 +71,7 @@ func New(cfg Config) *Service {
 func (s *Service) Close() {
 	s.stopWatch()
 	s.sweeper.Close()
+	s.stores.Close()
 }
 
 // SetGroupSize sets the function that returns the number of members of a group that this node
@@ -67,7 +79,7 @@ func (s *Service) Close() {
 func (s *Service) SetGroupSize(fn func(tenant, group string) int) { s.size.Store(&fn) }
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *state {
-	st := &state{service: s, leader: l}
+	st := &state{service: s, leader: l, ctx: ctx, sizes: sizes{due: make(chan struct{}, 1)}}
 	s.cfg.Router.Register(ctx, l.Location(), &pb.ConsumerGroups_ServiceDesc, st)
 	return st
 }

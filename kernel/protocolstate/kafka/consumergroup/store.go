@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -41,11 +43,12 @@ type Offset struct {
 
 func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
 	revision := s.cfg.View.State().Revision()
+	now := s.cfg.Now().UnixMilli()
 	list := make([]*pb.Offset, len(offsets))
 	for i, o := range offsets {
 		list[i] = &pb.Offset{
 			Topic: o.Topic[:], Partition: o.Partition, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch,
-			Metadata: []byte(o.Metadata), Revision: revision,
+			Metadata: []byte(o.Metadata), Revision: revision, CommitTime: now,
 		}
 	}
 	return list
@@ -74,6 +77,10 @@ func offsetKey(t *pb.Tenant, group string, o *pb.Offset) []byte {
 type state struct {
 	service *Service
 	leader  *leader.Leader
+	ctx     context.Context // ends with the term
+	sizes   sizes
+	// writing is shared by the writes that keep a group from expiring, and excludes its deletion.
+	writing sync.RWMutex
 }
 
 // put writes or deletes offsets of a group in the leader's term. It waits for at most commitTimeout.
@@ -91,20 +98,42 @@ func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 	if err != nil {
 		return err
 	}
-	return st.put(t, group, entries)
+	refusal := st.admit(t, entries)
+	if full, ok := errors.AsType[*FullError](refusal); ok {
+		all := entries
+		entries = nil
+		for i, isNew := range full.New {
+			if !isNew {
+				entries = append(entries, all[i])
+			}
+		}
+	} else if refusal != nil {
+		return refusal
+	}
+	st.writing.RLock()
+	defer st.writing.RUnlock()
+	if err := st.put(t, group, entries); err != nil {
+		return err
+	}
+	return refusal
 }
 
 // OffsetWrites returns, for each offset, the write to the tenant's home group that commits it. A
-// transaction makes these writes when it commits. Errors: CodeInvalidName, CodeTooLarge (metadata).
+// transaction makes these writes when it commits. Errors: CodeInvalidName, CodeTooLarge (metadata),
+// and *FullError on the node that coordinates the group.
 func (s *Service) OffsetWrites(tenant, group string, offsets []Offset) ([]kernel.KV, error) {
 	if err := kernel.CheckName(kindGroup, group); err != nil {
 		return nil, err
 	}
-	t, _, err := s.home(tenant)
+	t, home, err := s.home(tenant)
 	if err != nil {
 		return nil, err
 	}
-	return offsetWrites(t, group, s.encodeOffsets(offsets))
+	writes, err := offsetWrites(t, group, s.encodeOffsets(offsets))
+	if st, ok := s.stores.At(home); ok && err == nil {
+		err = st.admit(t, writes)
+	}
+	return writes, err
 }
 
 func offsetWrites(t *pb.Tenant, group string, offsets []*pb.Offset) ([]kernel.KV, error) {

@@ -435,7 +435,8 @@ type Offset struct {
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	LeaderEpoch   int32                  `protobuf:"zigzag32,4,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
 	Metadata      []byte                 `protobuf:"bytes,5,opt,name=metadata,proto3" json:"metadata,omitempty"`
-	Revision      uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"` // a catalog revision at which the topic existed
+	Revision      uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`                        // a catalog revision at which the topic existed
+	CommitTime    int64                  `protobuf:"varint,15,opt,name=commit_time,json=commitTime,proto3" json:"commit_time,omitempty"` // Unix milliseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,6 +513,13 @@ func (x *Offset) GetRevision() uint64 {
 	return 0
 }
 
+func (x *Offset) GetCommitTime() int64 {
+	if x != nil {
+		return x.CommitTime
+	}
+	return 0
+}
+
 var File_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto protoreflect.FileDescriptor
 
 const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDesc = "" +
@@ -544,14 +552,16 @@ const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergrou
 	"clientHost\x12\x18\n" +
 	"\arequest\x18\x05 \x01(\fR\arequest\"-\n" +
 	"\x0fForwardResponse\x12\x1a\n" +
-	"\bresponse\x18\x01 \x01(\fR\bresponse\"\xaf\x01\n" +
+	"\bresponse\x18\x01 \x01(\fR\bresponse\"\xd0\x01\n" +
 	"\x06Offset\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12!\n" +
 	"\fleader_epoch\x18\x04 \x01(\x11R\vleaderEpoch\x12\x1a\n" +
 	"\bmetadata\x18\x05 \x01(\fR\bmetadata\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x04R\brevision2\x80\x02\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x1f\n" +
+	"\vcommit_time\x18\x0f \x01(\x03R\n" +
+	"commitTime2\x80\x02\n" +
 	"\x0eConsumerGroups\x12O\n" +
 	"\x04List\x12\".trivium.consumergroup.ListRequest\x1a#.trivium.consumergroup.ListResponse\x12C\n" +
 	"\x05Reset\x12#.trivium.consumergroup.ResetRequest\x1a\x15.trivium.kernel.Empty\x12X\n" +

@@ -9,6 +9,7 @@ const eachUser = ["each-in-vhost", "each"];
 const quotas = {
   "max-message-rate": { title: "Messages per second", format: rate, scopes: ["vhost", "user", ...eachUser] },
   "max-byte-rate": { title: "Bytes per second", format: (n) => `${bytes(n)}/s`, scopes: ["vhost", "user", ...eachUser] },
+  "max-consume-byte-rate": { title: "Consumed bytes per second", format: (n) => `${bytes(n)}/s`, scopes: ["vhost", "user", ...eachUser] },
   "max-stored-bytes": { title: "Stored bytes", format: bytes, scopes: ["vhost"] },
   "max-memory": { title: "Memory on each node", format: bytes, scopes: ["vhost"] },
   "max-connections": { title: "Connections", format: count, scopes: ["vhost", "user", ...eachUser] },
