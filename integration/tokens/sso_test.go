@@ -90,3 +90,15 @@ func TestSingleSignOnWorksThroughAnyNode(t *testing.T) {
 	})
 	b.awaitLoggedOut(second)
 }
+
+func TestFailedSingleSignOnsAreThrottled(t *testing.T) {
+	_, b := start(t, "--oidc-client-id", "console")
+	flow := map[string]string{"provider": "oidc", "redirect_uri": "https://mq.example.com/", "secret": "s", "state": "forged"}
+	begin := time.Now()
+	for range 5 {
+		b.API().Anonymous().Expect(t, http.StatusUnauthorized, "POST", "/sso/finish", flow)
+	}
+	if took := time.Since(begin); took < 700*time.Millisecond {
+		t.Errorf("five failures took %v, want delays of 250 and 500 ms", took)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -164,7 +165,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 	return store.Config{
 		ID: id, FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.GroupDir(id)),
 		WAL: n.WAL.Group(id), KV: n.kv, Cache: n.cache, Budget: &n.budget,
-		Bucket: n.bucket, TopicConfig: n.topicConfig, TopicName: n.topicName, Restores: n.Catalog.State().Restores(),
+		Bucket: n.bucket, TopicConfig: n.topicConfig, TopicName: n.topicName, Account: n.topicAccount, Restores: n.Catalog.State().Restores(),
 		Raft: store.Raft{
 			NodeID: n.ID(), Bootstrap: n.bootstrapServers(bootstrap),
 			Transport: n.transport(id), Source: n.source(), Timing: n.timing(),
@@ -200,7 +201,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 // VolatileConfig returns the configuration of a process's in-memory group.
 func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 	return store.Config{
-		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache,
+		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache, Account: n.topicAccount,
 		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards,
 		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
 		OnDisk: func(low bool, free, floor int64) {
@@ -244,3 +245,11 @@ func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
 // After that the acked messages may be redelivered. Together with the pause of Config.OnYield it
 // must be less than transferTimeout.
 const flushTime = 800 * time.Millisecond
+
+// topicAccount implements store.Config.Account.
+func (n *Node) topicAccount(id kernel.TopicID) *account.Account {
+	if t, ok := n.Catalog.State().TopicByID(id); ok {
+		return n.cfg.Accounts.Of(t.Tenant)
+	}
+	return nil
+}

@@ -67,6 +67,8 @@ var (
 	descCompactions = desc("log_key_compactions_total", "Steps of key compaction (cleanup.policy=compact).", "data_group")
 	descMerges      = desc("log_merges_total", "Segment compactions.", "data_group")
 	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "data_group")
+
+	descForgotten = desc("producers_forgotten_total", "Idle producers that a partition forgot early because their vhost was short of memory.", "data_group")
 )
 
 // Describe implements prometheus.Collector. It omits the stores' commit histograms, whose labels
@@ -173,7 +175,7 @@ func collectStore(ch chan<- prometheus.Metric, name string, m *store.Metrics) {
 		value uint64
 	}{
 		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()},
-		{descCheckpoints, m.Checkpoints.Load()},
+		{descCheckpoints, m.Checkpoints.Load()}, {descForgotten, m.ProducersForgotten.Load()},
 		{descFlushFailed, m.FlushFailures.Load()}, {descMerges, m.Merges.Load()}, {descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
 		{descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
 	} {

@@ -82,6 +82,7 @@ func (l *Leader) run() {
 	h.groups.SetLocal(l.ctx, l.location, l)
 	start.Unlock()
 	h.workers.Go(l.collectClaims)
+	h.workers.Go(l.forgetProducers)
 	if h.forwarder != nil {
 		h.workers.Go(l.forwarding.run)
 	}

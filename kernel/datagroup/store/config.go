@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -36,6 +37,8 @@ type Config struct {
 	TopicConfig func(kernel.TopicID) kernel.TopicConfig
 	// TopicName names a topic in the reports of lost records. It may be nil.
 	TopicName func(kernel.TopicID) (tenant, name string)
+	// Account returns the account that pays for the producers of a topic, or nil. It may be nil.
+	Account func(kernel.TopicID) *account.Account
 	// Restores are the periods in which records have not aged.
 	Restores kernel.Restores
 

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/tier"
 )
 
@@ -80,7 +81,7 @@ func newReplica(cfg Config) *Replica {
 	}
 	rep.fsm = fsm.New(fsm.Config{
 		Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
-		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail,
+		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail, Account: cfg.Account,
 	})
 	for _, s := range rep.shards {
 		s.isFenced = rep.fsm.IsFenced
@@ -171,6 +172,7 @@ func (rep *Replica) Close() {
 		rep.drivers.stop(rep)
 		rep.setLeading(0)
 		rep.cfg.Budget.leave(&rep.budget)
+		rep.fsm.ReleaseAccounts()
 		if err := rep.fsm.Log().Close(); err != nil {
 			rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to close the segment files")
 		}
@@ -271,6 +273,11 @@ func (rep *Replica) appendBatch(set *TargetSet, b *encodedBatch, done kernel.Com
 	}
 	if err := fsm.CheckBatch(b.raw); err != nil {
 		return kernel.Errorf(kernel.CodeCorrupt, "batch", "", "%v", err)
+	}
+	if b.first != 0 && record.ProducerID(b.raw) >= 0 {
+		if err := rep.fsm.AdmitProducer(b.first, b.raw); err != nil {
+			return err
+		}
 	}
 	return rep.prop.appendBatch(set, b, done, token)
 }

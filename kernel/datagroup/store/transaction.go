@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
@@ -21,7 +22,7 @@ type (
 
 // AppendTransactional is AppendBatch for a transactional batch. It also completes with
 // CodePrecondition if the partition has ended the transaction, or has another one of the producer
-// open, and with CodeLimit if the data group has too many open.
+// open.
 func (rep *Replica) AppendTransactional(p PartitionID, batch []byte, t Transaction, done kernel.Completion, token uint64) error {
 	return rep.appendBatch(rep.Targets(p), &encodedBatch{first: p, raw: batch, transaction: t}, done, token)
 }
@@ -65,6 +66,17 @@ func (rep *Replica) BehindTransactions(id kernel.TopicID) (n int64) {
 
 // Producers lists the producers of each partition by ID.
 func (rep *Replica) Producers(parts []PartitionID) [][]Producer { return rep.fsm.Producers(parts) }
+
+// ForgetProducers removes the producers that have been idle for a day, or for an hour if their tenant
+// is short of memory. The leader must call it regularly.
+func (rep *Replica) ForgetProducers(ctx context.Context, now time.Time) error {
+	for _, command := range rep.fsm.ForgetProducersCommands(now) {
+		if _, err := rep.do(ctx, command); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // OpenTransactions lists the open transactions, by partition and then oldest first.
 func (rep *Replica) OpenTransactions() []OpenTransaction { return rep.fsm.OpenTransactions() }

@@ -182,7 +182,7 @@ func TestMarkersFenceLateBatchesAndRepeats(t *testing.T) {
 	}
 }
 
-func TestOpenTransactionSurvivesProducerEviction(t *testing.T) {
+func TestOpenTransactionSurvivesManyOtherProducers(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	parts, _ := queue(t, g, 1, 2, kernel.RetainDay)
 	p := newTransactor(t, g, parts[0], 1)

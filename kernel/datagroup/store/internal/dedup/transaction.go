@@ -1,23 +1,16 @@
 package dedup
 
 import (
-	"cmp"
-	"slices"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Errors of Producers.Check for transactions.
-var (
-	errNotOngoing  = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the batch does not belong to the producer's ongoing transaction"}
-	errTooManyOpen = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many open transactions in the data group"}
-)
+var errNotOngoing = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the batch does not belong to the producer's ongoing transaction"}
 
 // checkTransaction returns an error unless a batch fits the transaction state of p, which may be
 // nil.
-func (ps *Producers) checkTransaction(p *producer, batch []byte, number uint64) error {
+func checkTransaction(p *producer, batch []byte, number uint64) error {
 	switch {
 	case record.IsTransactional(batch) != (number != 0):
 		return errNotOngoing
@@ -28,43 +21,31 @@ func (ps *Producers) checkTransaction(p *producer, batch []byte, number uint64) 
 	case number == 0:
 	case p != nil && number <= p.ended:
 		return errNotOngoing
-	case ps.open >= openMax:
-		return errTooManyOpen
 	}
 	return nil
-}
-
-func (ps *Producers) setOpen(p *producer, number uint64) {
-	if p.open != 0 {
-		ps.open--
-	}
-	if number != 0 {
-		ps.open++
-	}
-	p.open = number
 }
 
 // End records the marker of a transaction and reports whether the caller must append it. It
 // refuses a repeated marker, and one that would end another transaction. An abort also ends an
 // earlier transaction, which its coordinator has lost.
-func (ps *Producers) End(part entry.PartitionID, m record.Marker, number uint64) bool {
-	key := producerKey{part, m.ProducerID}
-	p := ps.byKey[key]
+func (ps *Producers) End(part entry.PartitionID, m record.Marker, number uint64, now int64) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	p := ps.parts[part].find(m.ProducerID)
 	switch {
 	case p == nil:
-		p = ps.add(key)
+		p = ps.add(part, m.ProducerID)
 		p.epoch = m.ProducerEpoch
 	case number <= p.ended, number < p.open, m.Commit && p.open != 0 && p.open != number:
 		return false
 	case m.ProducerEpoch > p.epoch:
 		p.epoch = m.ProducerEpoch
-		p.batches = p.batches[:0]
+		p.count = 0
 	}
-	ps.setOpen(p, 0)
+	ps.parts[part].update(p, 0, now)
 	p.ended = number
 	p.coordinatorEpoch = m.CoordinatorEpoch
 	p.lastTime = m.Timestamp
-	ps.touch(p)
 	return true
 }
 
@@ -77,19 +58,12 @@ type ProducerInfo struct {
 	CoordinatorEpoch int32 // of the last marker, or -1
 }
 
-// Describe returns the producers of the partitions, ordered by ID.
-func (ps *Producers) Describe(parts []entry.PartitionID) map[entry.PartitionID][]ProducerInfo {
-	lists := make(map[entry.PartitionID][]ProducerInfo, len(parts))
-	for _, id := range parts {
-		lists[id] = nil
-	}
-	for p := ps.ring.next; p != &ps.ring; p = p.next {
-		if list, ok := lists[p.partition]; ok {
-			lists[p.partition] = append(list, ProducerInfo{p.id, p.epoch, p.lastSequence(), p.lastTime, p.coordinatorEpoch})
+// Describe returns the producers of a partition, ordered by ID.
+func (ps *Producers) Describe(part entry.PartitionID) (list []ProducerInfo) {
+	if pp := ps.parts[part]; pp != nil {
+		for _, p := range pp.list {
+			list = append(list, ProducerInfo{p.id, p.epoch, p.lastSequence(), p.lastTime, p.coordinatorEpoch})
 		}
 	}
-	for _, list := range lists {
-		slices.SortFunc(list, func(a, b ProducerInfo) int { return cmp.Compare(a.ID, b.ID) })
-	}
-	return lists
+	return list
 }

@@ -39,6 +39,8 @@ const (
 	cmdWriteMarkers = 30 // end a transaction
 	cmdForwarded    = 31 // release the records that were kept for MQTT subscribers
 
+	cmdForgetProducers = 35 // remove idle producers
+
 	cmdAddRemote    = 50 // a segment is in the object store
 	cmdForgetRemote = 51 // the objects of dead segments may be deleted
 )
@@ -214,6 +216,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		m.writeMarkers(d)
 	case cmdForwarded:
 		m.forwarded(d)
+	case cmdForgetProducers:
+		m.forgetProducers(d)
 	case cmdCompact:
 		m.compact(d)
 	case cmdMerge:

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -23,6 +24,8 @@ type Config struct {
 	FlushBytes int64 // log size at which a flush is due
 	Metrics    *Metrics
 	Discards   *kernel.Discards
+	// Account returns the account of a topic's tenant, or nil if it is unknown. It may be nil.
+	Account func(kernel.TopicID) *account.Account
 	// Fail reports an entry that cannot be applied. It is called with the Machine's lock
 	// held. Later entries are ignored.
 	Fail func(error)
@@ -34,6 +37,9 @@ type Metrics struct {
 	Bytes      atomic.Uint64 // of entries applied
 	Entries    atomic.Uint64 // applied
 	Duplicates atomic.Uint64 // records dropped by deduplication ID
+	// ProducersForgotten counts the idle producers that a partition has forgotten early because their
+	// tenant was short of memory.
+	ProducersForgotten atomic.Uint64
 }
 
 // Machine is the replicated state machine. It is safe for concurrent use, except where a
@@ -87,7 +93,7 @@ func New(cfg Config) *Machine {
 	m := &Machine{Config: cfg, table: newTable(), nextPartition: 1, nextGroup: 1, packetIDs: make(packetIDTables), nextFlush: cfg.FlushBytes}
 	m.transactional = make(map[PartitionID]*Partition)
 	m.forwarding = make(map[PartitionID]*Partition)
-	m.producers.Init()
+	m.producers.Init(func(id PartitionID) *account.Account { return m.accountOf(m.parts[id]) })
 	m.ids.Init(m.dedupWindow)
 	return m
 }
@@ -268,7 +274,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 		base := p.Log.End()
 		duplicate := false
 		if i == 0 && record.ProducerID(s.Body) >= 0 { // the first target decides for all
-			base, duplicate, res.Err = m.producers.Check(id, s.Body, m.transaction.Number, base)
+			base, duplicate, res.Err = m.producers.Check(id, s.Body, m.transaction.Number, base, m.time)
 			if t := &m.transaction; t.Number != 0 && res.Err == nil && !duplicate {
 				m.addToTransaction(p, base, s.Body, t.Number, t.Body)
 			}

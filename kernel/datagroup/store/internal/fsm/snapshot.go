@@ -21,11 +21,12 @@ import (
 
 // Optional sections that follow the producer state, each a kind byte and its content.
 const (
-	partSenders      = 10
-	partInboundQoS2  = 20
-	partOutboundQoS2 = 21
-	partTransactions = 30
-	partIDs          = 40
+	partSenders       = 10
+	partProducerTimes = 11
+	partInboundQoS2   = 20
+	partOutboundQoS2  = 21
+	partTransactions  = 30
+	partIDs           = 40
 )
 
 // Snapshot is a copy of the tables at one log index. Copying blocks Apply far less
@@ -94,9 +95,13 @@ func (m *Machine) Snapshot() *Snapshot {
 			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders})
 		}
 	}
-	f.tail = m.producers.AppendTo(f.tail)
+	var times []byte
+	f.tail, times = m.producers.AppendTo(f.tail)
 	if m.senders.Len() > 0 {
 		f.tail = codec.AppendBytes(append(f.tail, partSenders), m.senders.AppendTo(nil))
+	}
+	if times != nil {
+		f.tail = codec.AppendBytes(append(f.tail, partProducerTimes), times)
 	}
 	f.tail = codec.AppendBytes(append(f.tail, partInboundQoS2), m.packetIDs.appendTo(nil))
 	f.tail = codec.AppendBytes(append(f.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
@@ -270,7 +275,7 @@ func (m *Machine) Load(sv *snapshot.State) error {
 	for n := head.TopicCount; n > 0 && d.Err() == nil; n-- {
 		m.decodeTopic(d)
 	}
-	m.producers.Decode(d)
+	m.producers.Decode(d, m.time)
 	m.decodeParts(d)
 	if d.Err() != nil {
 		return d.Err()
@@ -373,6 +378,8 @@ func (m *Machine) decodeParts(d *entry.Decoder) {
 		switch kind {
 		case partSenders:
 			m.senders.Decode(part)
+		case partProducerTimes:
+			m.producers.DecodeTimes(part)
 		case partInboundQoS2:
 			m.packetIDs.decode(part)
 		case partOutboundQoS2:

@@ -90,9 +90,7 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 	}
 	m.table.mu.Lock()
 	delete(m.topics, id)
-	gone := make(map[PartitionID]bool, len(t.parts))
 	for _, p := range t.parts {
-		gone[p.ID] = true
 		delete(m.parts, p.ID)
 		delete(m.compacted, p.ID)
 	}
@@ -104,11 +102,11 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 	groups := t.groups
 	t.groups = nil
 	m.table.mu.Unlock()
-	m.producers.Drop(gone)
 	for _, p := range t.parts {
 		delete(m.transactional, p.ID)
 		delete(m.forwarding, p.ID)
 		m.ids.Drop(p.ID)
+		m.producers.Drop(p.ID)
 		m.log.Drop(uint64(p.ID))
 		m.Proposer.Forget(p.ID)
 	}

@@ -144,7 +144,7 @@ func (m *Machine) writeMarkers(d *entry.Decoder) {
 	section := &entry.Section{Body: batch, Off: command.Off + len(command.Body) - len(batch)}
 	for _, target := range c.Targets {
 		p := m.parts[PartitionID(target.Partition)]
-		if p != nil && m.producers.End(p.ID, marker, c.Number) {
+		if p != nil && m.producers.End(p.ID, marker, c.Number, m.time) {
 			m.endTransaction(p, marker, target, section)
 		}
 	}

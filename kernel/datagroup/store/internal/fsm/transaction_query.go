@@ -75,7 +75,6 @@ type Producer struct {
 func (m *Machine) Producers(parts []PartitionID) [][]Producer {
 	m.Lock()
 	defer m.Unlock()
-	infos := m.producers.Describe(parts)
 	lists := make([][]Producer, len(parts))
 	for i, id := range parts {
 		open := make(map[int64]*OpenTransaction)
@@ -84,7 +83,7 @@ func (m *Machine) Producers(parts []PartitionID) [][]Producer {
 				open[t.ProducerID] = &t
 			}
 		}
-		for _, info := range infos[id] {
+		for _, info := range m.producers.Describe(id) {
 			lists[i] = append(lists[i], Producer{info, open[info.ID]})
 		}
 	}

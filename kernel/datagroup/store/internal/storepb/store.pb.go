@@ -1989,6 +1989,68 @@ func (x *Forwarded) GetBelow() int64 {
 	return 0
 }
 
+// ForgetProducers removes the producers of partitions that have no open transaction and last wrote
+// before a log time.
+type ForgetProducers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partitions    []uint64               `protobuf:"varint,1,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
+	Before        int64                  `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"` // Unix milliseconds
+	Early         bool                   `protobuf:"varint,3,opt,name=early,proto3" json:"early,omitempty"`   // their tenant is short of memory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetProducers) Reset() {
+	*x = ForgetProducers{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetProducers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetProducers) ProtoMessage() {}
+
+func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
+func (*ForgetProducers) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ForgetProducers) GetPartitions() []uint64 {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *ForgetProducers) GetBefore() int64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
+func (x *ForgetProducers) GetEarly() bool {
+	if x != nil {
+		return x.Early
+	}
+	return false
+}
+
 // Start is the offset at which the group starts on one partition. It overrides from_start.
 type CreateShareGroup_Start struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -2000,7 +2062,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2012,7 +2074,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2114,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2064,7 +2126,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2165,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2177,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2150,7 +2212,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2162,7 +2224,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2210,7 +2272,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2284,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2510,13 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\asubject\x18\x03 \x01(\fR\asubject\"E\n" +
 	"\tForwarded\x12\x1c\n" +
 	"\tpartition\x18\x04 \x01(\x04R\tpartition\x12\x14\n" +
-	"\x05below\x18\x05 \x01(\x03R\x05belowJ\x04\b\x01\x10\x04BGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
+	"\x05below\x18\x05 \x01(\x03R\x05belowJ\x04\b\x01\x10\x04\"_\n" +
+	"\x0fForgetProducers\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\x04R\n" +
+	"partitions\x12\x16\n" +
+	"\x06before\x18\x02 \x01(\x03R\x06before\x12\x14\n" +
+	"\x05early\x18\x03 \x01(\bR\x05earlyBGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
 
 var (
 	file_kernel_datagroup_store_internal_storepb_store_proto_rawDescOnce sync.Once
@@ -2462,7 +2530,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -2491,11 +2559,12 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*TTLSpan)(nil),                // 24: trivium.store.TTLSpan
 	(*WriteMarkers)(nil),           // 25: trivium.store.WriteMarkers
 	(*Forwarded)(nil),              // 26: trivium.store.Forwarded
-	(*CreateShareGroup_Start)(nil), // 27: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 28: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 29: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 30: trivium.store.Merge.Loss
-	(*WriteMarkers_Target)(nil),    // 31: trivium.store.WriteMarkers.Target
+	(*ForgetProducers)(nil),        // 27: trivium.store.ForgetProducers
+	(*CreateShareGroup_Start)(nil), // 28: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 29: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 30: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 31: trivium.store.Merge.Loss
+	(*WriteMarkers_Target)(nil),    // 32: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -2504,16 +2573,16 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	27, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	28, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	28, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	29, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	30, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	29, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	30, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	31, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
 	3,  // 11: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
 	22, // 12: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
 	4,  // 13: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
 	24, // 14: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	31, // 15: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	32, // 15: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
 	16, // [16:16] is the sub-list for method output_type
 	16, // [16:16] is the sub-list for method input_type
 	16, // [16:16] is the sub-list for extension type_name
@@ -2533,7 +2602,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,18 @@
+package leader
+
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// forgetInterval is how often a leader looks for idle producers. A new producer of a tenant that is
+// short of memory retries for about that long.
+const forgetInterval = 5 * time.Second
+
+// forgetProducers removes idle producers until the term ends.
+func (l *Leader) forgetProducers() {
+	for kernel.Sleep(l.ctx, forgetInterval) {
+		_ = l.store.ForgetProducers(l.ctx, l.host.cfg.Now()) // they are still due at the next check
+	}
+}
