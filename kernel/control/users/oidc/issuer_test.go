@@ -204,3 +204,11 @@ func TestBrowserLoginIsBoundToItsFlow(t *testing.T) {
 		wantCode(t, name, err, kernel.CodeAccessRefused)
 	}
 }
+
+func TestTokenWithoutIssueTimePrecedesEveryRevocation(t *testing.T) {
+	p := oidctest.Start(t)
+	claims, err := startIssuer(t, p.URL).Authenticate(t.Context(), &auth.Credentials{Token: p.Token(nil)})
+	if err != nil || !claims.Issued.Equal(time.Unix(0, 0)) {
+		t.Errorf("got claims %+v and error %v, want an issue time of 1970", claims, err)
+	}
+}
