@@ -1,8 +1,8 @@
 package consume
 
 import (
+	"math"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -10,83 +10,86 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 )
 
-// pacer withholds the credit of a consumer while its consume rate is exceeded, so that records stay
-// in the log. It is safe for concurrent use. Changes of credit add up in any order, so it passes them
-// on without holding its lock.
+// pacer withholds the credit of a consumer beyond a second's worth of its consume rate, and all of it
+// while that is exceeded, so that records stay in the log. It is safe for concurrent use. Changes of
+// credit add up in any order, so it passes them on without holding its lock.
 type pacer struct {
 	meter    *quota.Meter
 	consumer datagroup.Consumer // set before the first credit
-	given    atomic.Int64       // unused credit that consumer has
 
 	mu       sync.Mutex
-	paused   bool
-	withheld int
+	given    int  // unused credit that consumer has
+	withheld int  // the rest of the unused credit
+	size     int  // average bytes per record of the last metered batch, or 0
+	paused   bool // a timer will call resume
 }
 
 // credit implements datagroup.Consumer.Credit.
 func (p *pacer) credit(n int) {
 	p.mu.Lock()
-	paused := p.paused || n > 0 && p.pauseLocked()
-	if paused {
-		p.withheld += n
-		n = min(p.withheld, 0)
-		p.withheld -= n
-	}
-	p.mu.Unlock()
-	p.give(n)
+	p.withheld += n
+	p.unlock()
 }
 
-func (p *pacer) give(n int) {
+// delivered charges a batch that has used credit.
+func (p *pacer) delivered(batch []kernel.Delivery) {
+	bytes := charge(p.meter, batch)
+	p.mu.Lock()
+	p.given -= len(batch)
+	if bytes > 0 {
+		p.size = bytes / len(batch)
+	}
+	p.unlock()
+}
+
+func (p *pacer) resume() {
+	p.mu.Lock()
+	p.paused = false
+	p.unlock()
+}
+
+// unlock releases mu and gives the consumer the credit that it should have.
+func (p *pacer) unlock() {
+	n := p.withheld
+	if unused := p.given + p.withheld; unused > 0 && p.meter.Active() {
+		n = min(unused, p.allowed()) - p.given
+	}
+	p.given += n
+	p.withheld -= n
+	p.mu.Unlock()
 	if n != 0 {
-		p.given.Add(int64(n))
 		p.consumer.Credit(n)
 	}
 }
 
-// pauseLocked starts a pause if a rate is exceeded, and reports whether it has.
-func (p *pacer) pauseLocked() bool {
-	pause := p.meter.Pause()
-	p.paused = pause > 0
+// allowed returns the most credit that the rate allows now. The caller holds mu.
+func (p *pacer) allowed() int {
 	if p.paused {
+		return 0
+	}
+	rate := p.meter.Cap(math.MaxInt)
+	if rate == math.MaxInt {
+		return rate
+	}
+	if pause := p.meter.Pause(); pause > 0 {
+		p.paused = true
 		time.AfterFunc(pause, p.resume)
+		return 0
 	}
-	return p.paused
+	if p.size == 0 {
+		return 1
+	}
+	return max(rate/p.size, 1)
 }
 
-func (p *pacer) resume() {
-	n := 0
-	p.mu.Lock()
-	if !p.pauseLocked() {
-		n, p.withheld = p.withheld, 0
-	}
-	p.mu.Unlock()
-	p.give(n)
-}
-
-// delivered charges a batch that has used credit, and takes back the rest if a rate is exceeded.
-func (p *pacer) delivered(batch []kernel.Delivery) {
-	p.given.Add(-int64(len(batch)))
-	if charge(p.meter, batch) == 0 {
-		return
-	}
-	n := 0
-	p.mu.Lock()
-	if p.paused || p.pauseLocked() {
-		n = int(max(p.given.Load(), 0))
-		p.withheld += n
-	}
-	p.mu.Unlock()
-	p.give(-n)
-}
-
-// charge is quota.Meter.Charge for the records of a batch.
-func charge(m *quota.Meter, batch []kernel.Delivery) time.Duration {
+// charge counts a batch towards the consume rate. It returns the bytes, or 0 if no rate exists.
+func charge(m *quota.Meter, batch []kernel.Delivery) (bytes int) {
 	if !m.Active() {
 		return 0
 	}
-	bytes := 0
 	for i := range batch {
 		bytes += batch[i].Record.Size
 	}
-	return m.Charge(bytes)
+	m.Charge(bytes)
+	return bytes
 }
