@@ -44,6 +44,9 @@ async function main() {
     await button("Delete max-stored-bytes").click();
     await button("Delete", dialog).click();
     await row("max-stored-bytes").waitFor({ state: "detached" });
+    await page.getByRole("link", { name: "Memory", exact: true }).first().click();
+    await page.getByRole("heading", { name: "Memory" }).waitFor();
+    await page.locator("tbody .name").getByText("/", { exact: true }).waitFor();
     assert.deepStrictEqual(problems, []);
   } finally {
     await browser.close();

@@ -44,6 +44,14 @@ func (v *victim) held() int64 {
 	return harness.Get[[]struct{ Total int64 }](v.t, v.at.API(), "memory/noisy")[0].Total
 }
 
+// awaitRelease waits until the noisy tenant holds none of the memory that ends with its connections.
+func (v *victim) awaitRelease(after string) {
+	harness.Wait(v.t, time.Minute, "the memory of closed connections is released after "+after, func() bool {
+		kinds := harness.Get[[]struct{ Kinds map[string]int64 }](v.t, v.at.API(), "memory/noisy")[0].Kinds
+		return kinds["connections"] == 0 && kinds["consumers"] == 0 && kinds["buffers"] == 0
+	})
+}
+
 // resident returns the most memory of any node, without the pages of its program, and checks it.
 func (v *victim) resident(during string) (most int64) {
 	for _, p := range v.processes {
@@ -105,8 +113,11 @@ func (v *victim) run() {
 		}
 		v.serveQuietTenant(attack.name)
 		a.hangUp()
+		v.awaitRelease(attack.name)
 	}
 	v.restart()
+	// Replaying the log can take more memory than serving did.
+	harness.Wait(t, time.Minute, "no alarm after the restart", func() bool { return !alarmed(t, v.at) })
 	v.serveQuietTenant("a restart")
 	v.resident("a restart")
 }
