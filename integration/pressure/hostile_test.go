@@ -179,7 +179,7 @@ func TestMemoryQuotaRefusesObjectsButNotDeletions(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "max-memory") {
 		t.Fatalf("2 MB of exchanges: got %v, want a refusal that names max-memory", err)
 	}
-	if got := b.Metric(t, "trivium_vhost_memory_refused_total"); got != 1 {
+	if got, _ := harness.SumSeries(api.Must(t, "GET", "/metrics", nil), "trivium_vhost_memory_refused_total"); got != 1 {
 		t.Errorf("refusals: got %v, want 1", got)
 	}
 	if got := harness.Get[[]struct{ Kinds map[string]int64 }](t, api, "memory/%2F")[0].Kinds; got["catalog"] < 1<<19 {
