@@ -71,6 +71,9 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 	offered := websocket.Subprotocols(req)
 	if !slices.ContainsFunc(offered, func(p string) bool { return slices.Contains(w.Subprotocols, p) }) {
 		http.Error(answer, "the subprotocol must be one of: "+strings.Join(w.Subprotocols, ", "), http.StatusBadRequest)
+		if !websocket.IsWebSocketUpgrade(req) { // a health check or a scan
+			return nil, fmt.Errorf("%w for an upgrade", errNotHTTP)
+		}
 		return nil, fmt.Errorf("client offers subprotocols %.100q, want one of %q", offered, w.Subprotocols)
 	}
 	up := websocket.Upgrader{
