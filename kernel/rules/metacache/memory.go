@@ -23,6 +23,13 @@ const (
 	runnerBytes         = 16 << 10 // the goroutines of a shovel or a topic route
 )
 
+// How often the bytes of arguments are counted. Writing or reading a snapshot of the catalog copies
+// them, and those of a binding are also part of its map keys.
+const (
+	argumentCopies        = 3
+	bindingArgumentCopies = 10
+)
+
 // The prefixes of the catalog values that are charged to a tenant. Its name and a NUL follow them.
 const (
 	GroupConfigPrefix = "group-config/" // Kafka's group configs
@@ -67,7 +74,7 @@ func (o object) size(s *catalog.State) (tenant string, bytes int64) {
 	switch o.kind {
 	case exchangeObject:
 		if x, ok := s.Exchange(o.tenant, o.name); ok {
-			return o.tenant, exchangeBytes + 3*int64(len(x.Name)) + 2*kernel.ArgumentBytes(x.Arguments)
+			return o.tenant, exchangeBytes + 3*int64(len(x.Name)) + argumentCopies*kernel.ArgumentBytes(x.Arguments)
 		}
 	case topicObject:
 		if t, ok := s.TopicByID(o.topic); ok {
@@ -80,7 +87,7 @@ func (o object) size(s *catalog.State) (tenant string, bytes int64) {
 		}
 	case policyObject, operatorPolicyObject:
 		if p, ok := s.Policy(o.tenant, o.kind == operatorPolicyObject, o.name); ok {
-			return o.tenant, policyBytes + 16*int64(len(p.Pattern)) + 2*kernel.ArgumentBytes(p.Definition)
+			return o.tenant, policyBytes + 16*int64(len(p.Pattern)) + argumentCopies*kernel.ArgumentBytes(p.Definition)
 		}
 	case valueObject:
 		value, ok := s.Value(o.name)
@@ -115,20 +122,21 @@ func shareGroupSize(t *kernel.Topic, g *catalog.ShareGroup) int64 {
 	if g.Route != nil {
 		n += runnerBytes
 	}
-	return n + 2*kernel.ArgumentBytes(g.Arguments) + queueSize(g.Queue)
+	return n + argumentCopies*kernel.ArgumentBytes(g.Arguments) + queueSize(g.Queue)
 }
 
 func queueSize(q *kernel.Queue) int64 {
 	if q == nil {
 		return 0
 	}
-	return 2 * kernel.ArgumentBytes(q.Arguments)
+	return argumentCopies * kernel.ArgumentBytes(q.Arguments)
 }
 
-// bindingSize counts the key and the arguments four times, because they are part of three map keys.
+// bindingSize counts the names four times, because they are part of three map keys.
 func bindingSize(b *catalog.Binding) int64 {
 	levels := int64(strings.Count(b.Key, ".") + strings.Count(b.Key, "/"))
-	return bindingBytes + bindingLevelBytes*levels + 4*(int64(len(b.Exchange)+len(b.Queue)+len(b.Key))+kernel.ArgumentBytes(b.Arguments))
+	return bindingBytes + bindingLevelBytes*levels + 4*int64(len(b.Exchange)+len(b.Queue)+len(b.Key)) +
+		bindingArgumentCopies*kernel.ArgumentBytes(b.Arguments)
 }
 
 // eachGrowth calls fn with the bytes by which changes grow or shrink the objects of a tenant. changes
