@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -260,4 +261,21 @@ func TestSlowLeaderFailsOverOnce(t *testing.T) {
 			a.verify()
 		})
 	}
+}
+
+// A node whose writes take 0.4 s gives up its groups and keeps serving, and changes do not wait for it.
+func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
+	victim := a.c.Nodes[2]
+	harness.Must(t, victim.Lead())
+	runLedger(t, a.c.Nodes, func(l *ledger) {
+		harness.Must(t, victim.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond}))
+		_, err := a.c.NextLeader(victim, ledgerTimeout)
+		harness.Must(t, err)
+		harness.Wait(t, ledgerTimeout, "changes stop waiting for the slow node", func() bool {
+			return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool { return strings.Contains(n.Output(), "node has a slow disk") })
+		})
+		l.awaitProgress()
+	})
 }

@@ -11,8 +11,8 @@ import (
 // slowTime is how long a disk is reported as slow after a slow write.
 const slowTime = 30 * time.Second
 
-// slowOnDisk returns the WAL disk's health as reported to peers.
-func (n *Node) slowOnDisk() bool {
+// SlowDisk reports whether writes to the WAL are slow. It does not block.
+func (n *Node) SlowDisk() bool {
 	log := n.walRef.Load()
 	return log != nil && log.Slow(slowTime)
 }

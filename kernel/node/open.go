@@ -59,7 +59,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	unit := datadir.LogUnit(fsys, dir)
 	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
 	n.bucket = n.openBucket()
-	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.Heartbeat()}); err != nil {
+	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.Heartbeat() / 5}); err != nil {
 		return err
 	}
 	n.walRef.Store(n.WAL)

@@ -166,7 +166,7 @@ func TestEndProcess(t *testing.T) {
 
 func TestFencedOrEndedProcessHasLostItsLease(t *testing.T) {
 	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, RegisterProcess{"c"},
-		FenceProcess{1, true}, FenceProcess{2, true}, FenceProcess{2, false}, EndProcess{3}, FenceProcess{3, false})
+		FenceProcess{ID: 1, Fenced: true}, FenceProcess{ID: 2, Fenced: true}, FenceProcess{ID: 2}, EndProcess{3}, FenceProcess{ID: 3})
 	for id, want := range map[kernel.ProcessID]bool{1: true, 2: false, 3: true, 4: false} {
 		if got := s.LeaseLost(id); got != want {
 			t.Errorf("LeaseLost(%d) = %v, want %v", id, got, want)
@@ -275,7 +275,7 @@ func ops(t *rapid.T) []Op {
 			return RegisterProcess{n}
 		case 12:
 			id := kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))
-			return rapid.SampledFrom([]Op{EndProcess{id}, FenceProcess{id, true}, FenceProcess{id, false}}).Draw(t, "op")
+			return rapid.SampledFrom([]Op{EndProcess{id}, FenceProcess{ID: id, Fenced: true}, FenceProcess{ID: id, Slow: true}, FenceProcess{ID: id}}).Draw(t, "op")
 		case 13:
 			epoch := rapid.Uint32Range(0, 2).Draw(t, "epoch")
 			return rapid.SampledFrom([]Op{

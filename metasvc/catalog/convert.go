@@ -91,7 +91,7 @@ func encodeOp(op Op) *pb.Op {
 	case RegisterProcess:
 		m.Op = &pb.Op_RegisterProcess{RegisterProcess: []byte(op.Node)}
 	case FenceProcess:
-		m.Op = &pb.Op_FenceProcess{FenceProcess: &pb.Process{Id: uint32(op.ID), Fenced: op.Fenced}}
+		m.Op = &pb.Op_FenceProcess{FenceProcess: &pb.Process{Id: uint32(op.ID), Fenced: op.Fenced, Slow: op.Slow}}
 	case EndProcess:
 		m.Op = &pb.Op_EndProcess{EndProcess: uint32(op.ID)}
 	case PutDataGroup:
@@ -103,7 +103,7 @@ func encodeOp(op Op) *pb.Op {
 	case putRemoved:
 		m.Op = &pb.Op_RemovedNode{RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number}}
 	case Process:
-		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.ID), Node: []byte(op.Node), Fenced: op.Fenced}}
+		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.ID), Node: []byte(op.Node), Fenced: op.Fenced, Slow: op.Slow}}
 	default:
 		panic("catalog: an op must be passed by value")
 	}
@@ -185,7 +185,7 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_RegisterProcess:
 		return RegisterProcess{string(m.RegisterProcess)}
 	case *pb.Op_FenceProcess:
-		return FenceProcess{ID: kernel.ProcessID(m.FenceProcess.Id), Fenced: m.FenceProcess.Fenced}
+		return FenceProcess{ID: kernel.ProcessID(m.FenceProcess.Id), Fenced: m.FenceProcess.Fenced, Slow: m.FenceProcess.Slow}
 	case *pb.Op_EndProcess:
 		return EndProcess{kernel.ProcessID(m.EndProcess)}
 	case *pb.Op_PutDataGroup:
@@ -197,7 +197,7 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_RemovedNode:
 		return putRemoved{RemovedNode{string(m.RemovedNode.Id), string(m.RemovedNode.Raft), m.RemovedNode.Number}}
 	case *pb.Op_Process:
-		return Process{ID: kernel.ProcessID(m.Process.Id), Node: string(m.Process.Node), Fenced: m.Process.Fenced}
+		return Process{ID: kernel.ProcessID(m.Process.Id), Node: string(m.Process.Node), Fenced: m.Process.Fenced, Slow: m.Process.Slow}
 	}
 	return nil
 }

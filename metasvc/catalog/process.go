@@ -12,12 +12,15 @@ type Process struct {
 	Node string // Raft ID
 	// Fenced is set while the process can hold no lease, because it has failed to renew one.
 	Fenced bool
+	// Slow is set while the process can hold no lease, because its disk is slow. It keeps serving.
+	Slow bool
 }
 
-// FenceProcess sets or clears Process.Fenced. A process that has ended is not an error.
+// FenceProcess sets Process.Fenced and Process.Slow. A process that has ended is not an error.
 type FenceProcess struct {
 	ID     kernel.ProcessID
 	Fenced bool
+	Slow   bool
 }
 
 // RegisterProcess issues a new process ID, returned in Result.Process, to the node with the
@@ -47,10 +50,11 @@ func (p Process) apply(s *State, _ *Result) error {
 
 func (op FenceProcess) apply(s *State, res *Result) error {
 	p, ok := s.processes.Get(numberKey(uint32(op.ID)))
-	if !ok || p.Fenced == op.Fenced {
+	if !ok || p.Fenced == op.Fenced && p.Slow == op.Slow {
 		return nil
 	}
 	p.Fenced = op.Fenced
+	p.Slow = op.Slow
 	_ = p.apply(s, res)
 	return res.changed(op)
 }
@@ -96,8 +100,16 @@ func (s *State) ProcessFenced(id kernel.ProcessID) bool {
 	return p.Fenced
 }
 
-// LeaseLost reports whether a process is fenced or has ended.
-func (s *State) LeaseLost(id kernel.ProcessID) bool { return s.ProcessFenced(id) || s.ProcessEnded(id) }
+// ProcessSlow reports whether a process is running without a lease because its disk is slow.
+func (s *State) ProcessSlow(id kernel.ProcessID) bool {
+	p, _ := s.processes.Get(numberKey(uint32(id)))
+	return p.Slow
+}
+
+// LeaseLost reports whether a process is fenced, is slow or has ended.
+func (s *State) LeaseLost(id kernel.ProcessID) bool {
+	return s.ProcessFenced(id) || s.ProcessSlow(id) || s.ProcessEnded(id)
+}
 
 // numberKey returns a map key that sorts numerically.
 func numberKey(n uint32) string { return string(binary.BigEndian.AppendUint32(nil, n)) }

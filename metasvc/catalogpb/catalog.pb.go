@@ -3050,6 +3050,7 @@ type Process struct {
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Node          []byte                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	Fenced        bool                   `protobuf:"varint,3,opt,name=fenced,proto3" json:"fenced,omitempty"`
+	Slow          bool                   `protobuf:"varint,4,opt,name=slow,proto3" json:"slow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3101,6 +3102,13 @@ func (x *Process) GetNode() []byte {
 func (x *Process) GetFenced() bool {
 	if x != nil {
 		return x.Fenced
+	}
+	return false
+}
+
+func (x *Process) GetSlow() bool {
+	if x != nil {
+		return x.Slow
 	}
 	return false
 }
@@ -3542,11 +3550,12 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vRemovedNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"E\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"Y\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
-	"\x06fenced\x18\x03 \x01(\bR\x06fenced\"\xb5\x01\n" +
+	"\x06fenced\x18\x03 \x01(\bR\x06fenced\x12\x12\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xb5\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +

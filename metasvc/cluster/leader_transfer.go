@@ -82,12 +82,13 @@ func (mgr *Manager) transferStep(v *view, g *Replica, l *leadership) step {
 	better := ""
 	most := own.Reach
 	preferred := ""
+	health := v.healthIn(g.ID)
 	for _, id := range v.successors(g.ID) {
 		switch i := v.infos[id]; {
 		case slices.Contains(v.replica(v.self, g.ID).Behind, id):
-		case healthOf(i) < healthOf(own): // such a leader blocks or refuses every publish
-			return transfer(id, "because the disk is "+healthOf(own).String())
-		case healthOf(i) > healthOf(own) || time.Since(v.at[id]) > reachTime:
+		case health(i) < health(own): // such a leader blocks or refuses every publish
+			return transfer(id, "because the disk is "+health(own).String())
+		case health(i) > health(own) || time.Since(v.at[id]) > reachTime:
 		case id == v.preferred(g.ID) && i.Reach >= own.Reach:
 			preferred = id
 		case i.Reach > most:
@@ -210,4 +211,17 @@ func healthOf(i *Info) diskHealth {
 		return slow
 	}
 	return healthy
+}
+
+// healthIn returns healthOf for the voters of a group that this node leads. If half of them are slow,
+// every commit waits for a slow disk whichever of them leads, so that does not count.
+func (v *view) healthIn(group uint32) func(*Info) diskHealth {
+	voters := v.replica(v.self, group).GetVoters()
+	slowVoters := 0
+	for _, id := range voters {
+		slowVoters += count(v.infos[id].GetSlow())
+	}
+	return func(i *Info) diskHealth {
+		return healthOf(&Info{Low: i.Low, Slow: i.Slow && 2*slowVoters < len(voters)})
+	}
 }

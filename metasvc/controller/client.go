@@ -41,6 +41,8 @@ type Config struct {
 	// PortClosed reports whether a majority finds the cluster port of a node closed. It must return
 	// when ctx ends. It may be nil.
 	PortClosed func(ctx context.Context, node string) bool
+	// Slow reports whether this node's disk is slow. It must not block. It may be nil.
+	Slow func() bool
 	// OnEnded is called after the cluster has ended this node's process and the node has
 	// registered as id, before it gets a lease again. It may be nil.
 	OnEnded func(id kernel.ProcessID)

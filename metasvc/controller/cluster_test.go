@@ -53,6 +53,7 @@ type testNode struct {
 	transport  *raft.InmemTransport
 	noCalls    atomic.Bool   // calls from and to the node fail
 	portClosed atomic.Bool   // the answer of Config.PortClosed
+	slow       atomic.Bool   // the answer of Config.Slow
 	endedAs    atomic.Uint32 // last argument of OnEnded
 	ownLease   time.Duration // Config.Lease of the next start
 
@@ -113,6 +114,7 @@ func (n *testNode) start() {
 		PortClosed: func(_ context.Context, id string) bool {
 			return slices.ContainsFunc(n.cluster.nodes, func(peer *testNode) bool { return peer.id == id && peer.portClosed.Load() })
 		},
+		Slow:    n.slow.Load,
 		OnEnded: func(id kernel.ProcessID) { n.endedAs.Store(uint32(id)) },
 	})
 }

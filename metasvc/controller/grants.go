@@ -17,7 +17,7 @@ const leasesUntilFence = 2
 // end. It cannot know who holds a lease, because a majority can grant one too.
 type grants struct {
 	cfg  *Config
-	wake chan struct{} // a fenced process has renewed, or a port was found closed
+	wake chan struct{} // a fenced process has renewed, a port was found closed, or a disk's speed has changed
 
 	mu       sync.Mutex
 	all      map[kernel.ProcessID]*grant
@@ -35,15 +35,18 @@ type commit struct {
 
 // grant is the controller's record of a process.
 type grant struct {
-	node     string
-	local    bool      // the controller's own process, which is always up to date
-	renewed  time.Time // the last renewal, or when this controller first saw the process
-	heard    time.Time // like renewed, but also for a renewal that does not count
-	fenced   time.Time // when this controller first saw the fence; zero without one
-	returned bool      // it has renewed since it was fenced
-	closed   bool      // a majority has found its port closed since the last renewal
-	applied  uint64
-	due      uint64 // revision that the process must apply before the next renewal counts
+	node      string
+	local     bool      // the controller's own process, which is always up to date
+	renewed   time.Time // the last renewal, or when this controller first saw the process
+	heard     time.Time // like renewed, but also for a renewal that does not count
+	fenced    time.Time // when this controller first saw the fence; zero without one
+	leaseless time.Time // when this controller first saw that it may take no lease; zero if it may
+	reported  bool      // it has renewed with this controller
+	slow      bool      // its last renewal has reported a slow disk
+	returned  bool      // it has renewed since it was fenced
+	closed    bool      // a majority has found its port closed since the last renewal
+	applied   uint64
+	due       uint64 // revision that the process must apply before the next renewal counts
 }
 
 func newGrants(cfg *Config) *grants {
@@ -76,6 +79,12 @@ func (g *grants) track() (revision uint64, now time.Time) {
 			g.all[id] = p
 		}
 		switch {
+		case !state.LeaseLost(id):
+			p.leaseless = time.Time{}
+		case p.leaseless.IsZero():
+			p.leaseless = now
+		}
+		switch {
 		case !state.ProcessFenced(id):
 			p.fenced = time.Time{}
 		case p.fenced.IsZero():
@@ -90,7 +99,7 @@ func (g *grants) track() (revision uint64, now time.Time) {
 // excluded reports whether a process certainly has no lease. It may have got one just before
 // its fence was committed.
 func (g *grants) excluded(p *grant, now time.Time) bool {
-	return !p.fenced.IsZero() && now.Sub(p.fenced) >= g.cfg.longestLease()
+	return !p.leaseless.IsZero() && now.Sub(p.leaseless) >= g.cfg.longestLease()
 }
 
 // advance recomputes synced and returns the time that it used. The caller holds mu.
@@ -125,6 +134,11 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 	}
 	p.closed = false
 	p.heard = now
+	if !p.reported || p.slow != req.Slow {
+		p.reported = true
+		p.slow = req.Slow
+		kernel.Signal(g.wake)
+	}
 	p.applied = max(p.applied, req.Applied)
 	// A process whose replica is stuck must be fenced, or it would delay all changes.
 	if p.applied >= p.due {
@@ -164,7 +178,7 @@ func (g *grants) progress() *controllerpb.Progress {
 	defer g.mu.Unlock()
 	progress := &controllerpb.Progress{Revision: g.cfg.Catalog.Revision(), Synced: g.synced}
 	for id, p := range g.all {
-		if !p.local && (p.applied < g.expired || !p.fenced.IsZero()) {
+		if !p.local && (p.applied < g.expired || !p.leaseless.IsZero()) {
 			progress.Lagging = append(progress.Lagging, uint32(id))
 		}
 	}
@@ -212,18 +226,23 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 			break
 		}
 	}
+	state := g.cfg.Catalog.State()
+	fewSlow := g.slowAreMinority()
 	for id, p := range g.all {
+		slow := p.slow && fewSlow && !p.local
 		if late > 0 {
 			p.renewed = p.renewed.Add(min(late, now.Sub(p.renewed)))
 		}
 		switch fenced := !p.fenced.IsZero(); {
 		case fenced && p.returned:
-			ops = append(ops, catalog.FenceProcess{ID: id})
-		case p.local:
+			ops = append(ops, catalog.FenceProcess{ID: id, Slow: slow})
+		case !fenced && !p.local && (p.closed || !pending(p.renewed, leasesUntilFence*g.cfg.longestLease())):
+			ops = append(ops, catalog.FenceProcess{ID: id, Fenced: true})
 		case !fenced:
-			if p.closed || !pending(p.renewed, leasesUntilFence*g.cfg.longestLease()) {
-				ops = append(ops, catalog.FenceProcess{ID: id, Fenced: true})
+			if p.reported && slow != state.ProcessSlow(id) {
+				ops = append(ops, catalog.FenceProcess{ID: id, Slow: slow})
 			}
+		case p.local:
 		case !pending(p.fenced, g.cfg.longestLease()) && (p.closed || !pending(p.renewed, g.cfg.nodeTimeout())):
 			ops = append(ops, catalog.EndProcess{ID: id})
 		}
@@ -232,4 +251,16 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 		next = min(next, g.cfg.longestLease()/retriesPerLease) // in case a commit fails
 	}
 	return ops, next
+}
+
+// slowAreMinority reports whether less than half of the processes have a slow disk. Otherwise every
+// change waits for such a disk anyway. The caller holds mu.
+func (g *grants) slowAreMinority() bool {
+	slow := 0
+	for _, p := range g.all {
+		if p.slow {
+			slow++
+		}
+	}
+	return 2*slow < len(g.all)
 }

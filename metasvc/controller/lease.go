@@ -24,7 +24,9 @@ type lease struct {
 	until  atomic.Int64 // expiry
 	outage atomic.Int64 // when the node becomes unavailable, unless the lease is renewed
 
-	changed kernel.Notifier // the lease was regained, or the node has become unavailable
+	catchUps catchUps
+
+	changed kernel.Notifier // the lease was regained, a catch-up is done, or the node has become unavailable
 	wanted  chan struct{}   // a caller waits for the lease
 	low     *time.Timer     // fires when half of the lease is left
 
@@ -110,18 +112,18 @@ func (l *lease) report() {
 	l.changed.Broadcast()
 }
 
-// await waits for the lease until stop is closed. With brief it also gives up once the node is
-// unavailable.
+// await waits for the lease, or for a catch-up that begins later, until stop is closed. With brief it
+// also gives up once the node is unavailable.
 func (l *lease) await(stop <-chan struct{}, brief bool) bool {
-	for !l.held() {
+	for round := l.catchUps.begun.Load(); !l.held(); {
 		changed := l.changed.Wait()
-		if l.held() {
+		if l.held() || l.catchUps.done.Load() > round {
 			break
 		}
 		if brief && !l.available() {
 			return false
 		}
-		if l.until.Load() == int64(forever) { // another voter has joined
+		if l.until.Load() == int64(forever) || l.catchUps.needed.Load() { // forever: another voter has joined
 			kernel.Signal(l.wanted)
 		}
 		select {
@@ -142,10 +144,11 @@ func (c *Client) HasLease() bool { return c.lease.held() }
 // It does not block.
 func (c *Client) Available() bool { return c.lease.available() }
 
-// AwaitRenewal is HasLease, but waits for the lease while the node is available and stop is open.
+// AwaitRenewal is AwaitLease, but waits only while the node is available and stop is open.
 func (c *Client) AwaitRenewal(stop <-chan struct{}) bool { return c.lease.await(stop, true) }
 
-// AwaitLease waits until this process has a lease. The error is CodeUnavailable.
+// AwaitLease waits until State has every change that was complete before the call. That takes a
+// lease or, on a node with a slow disk, a call to the controller. The error is CodeUnavailable.
 func (c *Client) AwaitLease(ctx context.Context) error {
 	if !c.lease.await(ctx.Done(), false) {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")

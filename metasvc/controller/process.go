@@ -53,6 +53,7 @@ func (c *Client) runProcesses(ctx context.Context) {
 		c.keepLease(ctx, id)
 		stop()
 		c.lease.low.Stop() // the first lease of a process comes from the controller
+		c.lease.catchUps.pending = nil
 		c.lease.drop(0)
 		cancel()
 		if ctx.Err() == nil {
@@ -99,6 +100,7 @@ func (c *Client) keepLease(ctx context.Context, id kernel.ProcessID) {
 		if c.State().ProcessEnded(id) {
 			return
 		}
+		c.lease.applied(c.State().Revision())
 		// The controller knows the revision of its own node.
 		if due || !lead.Leader || !c.HasLease() {
 			next, ended := c.renew(ctx, id)
@@ -124,21 +126,29 @@ func (c *Client) keepLease(ctx context.Context, id kernel.ProcessID) {
 // renew asks the controller for a lease once and returns the time until the next renewal.
 func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Duration, ended bool) {
 	start := c.lease.now()
+	round := c.lease.catchUps.begun.Add(1)
 	state := c.State()
+	c.lease.catchUps.needed.Store(state.ProcessSlow(id))
 	sole := c.lease.sole()
 	// A fence is complete once the process reports it, so the lease must end first.
-	if state.ProcessFenced(id) || !sole && c.lease.until.Load() == int64(forever) {
+	if state.LeaseLost(id) || !sole && c.lease.until.Load() == int64(forever) {
 		c.lease.drop(c.cfg.outage())
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease)
 	defer cancel()
-	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: state.Revision(), Synced: c.Synced()})
+	slow := c.cfg.Slow != nil && c.cfg.Slow()
+	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: state.Revision(), Synced: c.Synced(), Slow: slow})
 	c.observe(resp.GetProgress().GetSynced())
 	switch {
 	case err != nil || resp.Ended:
+	case state.ProcessSlow(id):
+		if c.sync(ctx, c.registered.Load()) == nil {
+			c.lease.catchUps.add(catchUp{round: round, start: start, revision: resp.Progress.GetRevision()})
+			c.lease.applied(c.State().Revision())
+		}
 	case c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil:
 	case c.sync(ctx, c.registered.Load()) != nil: // the other nodes must know a process that has clients
-	case sole && !state.ProcessFenced(id):
+	case sole && !state.LeaseLost(id):
 		c.lease.extend(id, forever)
 		return soleRenewal, false
 	default:

@@ -63,9 +63,14 @@ func (s *service) changeProcess(op catalog.Op) {
 	case catalog.EndProcess:
 		log(s.cfg.Logger.Warn(), op.ID, "node did not renew its lease; its exclusive queues are deleted and its sessions are disconnected")
 	case catalog.FenceProcess:
-		if op.Fenced {
+		switch {
+		case op.Fenced:
 			log(s.cfg.Logger.Info(), op.ID, "node did not renew its lease; it is fenced, and changes stop waiting for it")
-		} else {
+		case op.Slow:
+			log(s.cfg.Logger.Warn(), op.ID, "node has a slow disk; changes stop waiting for it, and its publishes and logins wait for them")
+		case before.ProcessSlow(op.ID):
+			log(s.cfg.Logger.Info(), op.ID, "node's disk is no longer slower than the others; it gets a lease again")
+		default:
 			log(s.cfg.Logger.Info(), op.ID, "node has renewed its lease and is no longer fenced")
 		}
 	}

@@ -142,7 +142,7 @@ func (w *WAL) write(batch []*request) {
 	if len(accepted) == 0 {
 		return
 	}
-	defer w.endWrite(w.beginWrite())
+	defer w.endWrite(w.beginWrite(), int64(total))
 	target, err := w.fileFor(total, accepted)
 	if full(err) {
 		// Votes and truncations may still use the reserve of the current file.

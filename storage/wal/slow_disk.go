@@ -10,8 +10,29 @@ import (
 type writeTimes struct {
 	opened time.Time
 	begun  atomic.Int64 // start of the current round; 0 = none
-	slow   atomic.Int64 // end of the last slow round; 0 = none
-	before atomic.Int64 // end of the slow round before that
+	score  atomic.Int64 // slow rounds raise it, and other rounds lower it by one
+	slow   atomic.Int64 // end of the last slow round that left score at slowScore or more; 0 = none
+}
+
+const (
+	// slowRoundScore is the score of a slow round. It is doubled if the round is five times as slow.
+	slowRoundScore = 10
+	// slowScore takes four slow rounds or two very slow ones, with few other rounds between them.
+	slowScore = 32
+	maxScore  = slowScore + slowRoundScore
+	// timePerByte is the time that the size of a round may add on a healthy disk: 50 MB/s.
+	timePerByte = 20 * time.Nanosecond
+)
+
+// scoreOf returns what a round of the given duration adds to the score.
+func (w *WAL) scoreOf(took time.Duration) int64 {
+	switch {
+	case took >= 5*w.opts.SlowWrite:
+		return 2 * slowRoundScore
+	case took >= w.opts.SlowWrite:
+		return slowRoundScore
+	}
+	return -1
 }
 
 func (w *WAL) age() int64 { return int64(w.opts.Now().Sub(w.times.opened)) + 1 }
@@ -23,11 +44,13 @@ func (w *WAL) beginWrite() (start int64) {
 	return start
 }
 
-func (w *WAL) endWrite(start int64) {
+func (w *WAL) endWrite(start, bytes int64) {
 	end := w.age()
 	w.times.begun.Store(0)
-	if time.Duration(end-start) >= w.opts.SlowWrite {
-		w.times.before.Store(w.times.slow.Load())
+	added := w.scoreOf(time.Duration(end-start) - time.Duration(bytes)*timePerByte)
+	score := min(max(w.times.score.Load()+added, 0), maxScore)
+	w.times.score.Store(score)
+	if added > 0 && score >= slowScore {
 		w.times.slow.Store(end)
 	}
 }
@@ -44,14 +67,14 @@ func (w *WAL) WriteDuration() time.Duration {
 // WriteDuration calls [WAL.WriteDuration].
 func (g *Group) WriteDuration() time.Duration { return g.w.WriteDuration() }
 
-// Slow reports whether two rounds took at least Options.SlowWrite within the given
-// period; a single one may be an outlier. The current round counts once it has taken
-// that long. Slow does not block on a stalled disk.
+// Slow reports whether several rounds in close succession took at least Options.SlowWrite, the last
+// of them within the given period. Isolated slow rounds do not count. The current round counts once
+// it has taken that long. Slow does not block on a stalled disk.
 func (w *WAL) Slow(within time.Duration) bool {
-	second := &w.times.before
-	if w.WriteDuration() >= w.opts.SlowWrite {
-		second = &w.times.slow
+	score := w.times.score.Load() // first, so that a round that ends now is not counted twice
+	if added := w.scoreOf(w.WriteDuration()); added > 0 && score+added >= slowScore {
+		return true
 	}
-	at := second.Load()
+	at := w.times.slow.Load()
 	return at != 0 && time.Duration(w.age()-at) < within
 }

@@ -76,8 +76,8 @@ type Options struct {
 	// Now is used to time syncs; default time.Now.
 	Now func() time.Time
 
-	// SlowWrite is the duration from which a write and its sync count as slow (see
-	// WAL.Slow); default 1 s.
+	// SlowWrite is the duration from which a write and its sync count as slow, not
+	// counting the time that their size takes (see WAL.Slow); default 1 s.
 	SlowWrite time.Duration
 
 	// OnFailure is called once with the error that fails the log, before the failing

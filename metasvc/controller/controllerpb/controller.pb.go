@@ -253,6 +253,7 @@ type RenewRequest struct {
 	Process       uint32                 `protobuf:"varint,1,opt,name=process,proto3" json:"process,omitempty"`
 	Applied       uint64                 `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
 	Synced        uint64                 `protobuf:"varint,3,opt,name=synced,proto3" json:"synced,omitempty"` // the highest Progress.synced that the process has seen
+	Slow          bool                   `protobuf:"varint,4,opt,name=slow,proto3" json:"slow,omitempty"`     // its disk is slow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -306,6 +307,13 @@ func (x *RenewRequest) GetSynced() uint64 {
 		return x.Synced
 	}
 	return 0
+}
+
+func (x *RenewRequest) GetSlow() bool {
+	if x != nil {
+		return x.Slow
+	}
+	return false
 }
 
 type RenewResponse struct {
@@ -434,11 +442,12 @@ const file_metasvc_controller_controllerpb_controller_proto_rawDesc = "" +
 	"\bprogress\x18\x01 \x01(\v2\x1c.trivium.controller.ProgressR\bprogress\x12/\n" +
 	"\arefused\x18\x02 \x01(\v2\x15.trivium.kernel.ErrorR\arefused\")\n" +
 	"\vSyncRequest\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\"Z\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"n\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\rR\aprocess\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
-	"\x06synced\x18\x03 \x01(\x04R\x06synced\"_\n" +
+	"\x06synced\x18\x03 \x01(\x04R\x06synced\x12\x12\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\"_\n" +
 	"\rRenewResponse\x128\n" +
 	"\bprogress\x18\x01 \x01(\v2\x1c.trivium.controller.ProgressR\bprogress\x12\x14\n" +
 	"\x05ended\x18\x02 \x01(\bR\x05ended\"B\n" +

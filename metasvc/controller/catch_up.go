@@ -1,0 +1,54 @@
+package controller
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// catchUps replaces the lease of a process with a slow disk. Changes do not wait for such a process,
+// so each of its requests waits until it has applied the revision that a later renewal has returned.
+// Concurrent requests share a renewal.
+type catchUps struct {
+	needed atomic.Bool   // the process is slow
+	begun  atomic.Uint64 // number of the last renewal that has begun
+	done   atomic.Uint64 // number of the last renewal whose revision is applied
+
+	pending []catchUp // oldest first; only the goroutine that renews uses it
+}
+
+// catchUp is an answered renewal.
+type catchUp struct {
+	round    uint64
+	start    time.Duration
+	revision uint64
+}
+
+// maxCatchUps bounds the pending renewals of a process whose disk hangs.
+const maxCatchUps = 64
+
+// add queues a renewal. Replacing the last one only makes its requests wait for this one.
+func (c *catchUps) add(next catchUp) {
+	if n := len(c.pending); n == maxCatchUps || n > 0 && c.pending[n-1].revision == next.revision {
+		c.pending = c.pending[:n-1]
+	}
+	c.pending = append(c.pending, next)
+}
+
+// applied completes the catch-ups up to a revision. Like a lease, they keep the node available.
+func (l *lease) applied(revision uint64) {
+	c := &l.catchUps
+	var last catchUp
+	for len(c.pending) > 0 && c.pending[0].revision <= revision {
+		last = c.pending[0]
+		c.pending = c.pending[1:]
+	}
+	if last.round == 0 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.done.Store(last.round)
+	l.outage.Store(max(l.outage.Load(), int64(last.start+l.cfg.outage())))
+	l.report()
+	l.changed.Broadcast()
+}

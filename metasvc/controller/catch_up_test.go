@@ -1,0 +1,62 @@
+package controller
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		slow := others[0]
+		process := slow.Process()
+		slow.slow.Store(true)
+		c.await("the slow node has no lease", func() bool { return !slow.HasLease() })
+		c.pass(DefaultLease)
+		for range 20 { // longer than the node timeout
+			slow.stopReplication()
+			begun := time.Now()
+			res, err := leader.Do(t.Context(), catalog.TakeProducers{Count: 1})
+			if err != nil || time.Since(begun) > DefaultLease/10 {
+				t.Fatalf("change on a healthy node: got %v after %v, want no wait for the slow node", err, time.Since(begun))
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+			err = slow.AwaitLease(ctx)
+			cancel()
+			if err == nil {
+				t.Fatal("AwaitLease returned on a node that lacks a complete change")
+			}
+			slow.rejoin()
+			if !slow.AwaitRenewal(nil) || slow.State().Revision() < res.Revision {
+				t.Fatalf("revision after AwaitRenewal: got %d, want %d", slow.State().Revision(), res.Revision)
+			}
+			c.pass(DefaultLease / 4)
+		}
+		if slow.Process() != process {
+			t.Errorf("process of the slow node: got %d, want it to stay %d", slow.Process(), process)
+		}
+		slow.slow.Store(false)
+		c.await("the node has a lease again", slow.HasLease)
+	})
+}
+
+func TestSlowMajorityKeepsItsLeases(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		withCluster(t, size, func(t *testing.T, c *testCluster) {
+			leader, others := c.roles()
+			leader.slow.Store(size == 1)
+			for _, n := range others {
+				n.slow.Store(true)
+			}
+			c.pass(3 * soleRenewal)
+			for _, n := range c.nodes {
+				if !n.HasLease() {
+					t.Errorf("%s of %d nodes has no lease, want one", n.id, size)
+				}
+			}
+		})
+	}
+}
