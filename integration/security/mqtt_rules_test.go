@@ -185,3 +185,78 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	})
 	must("a dead letter was read", slices.Contains(u.drain("unrouted"), "hidden"), false)
 }
+
+func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	g := guest(b.Addresses)
+	addUser(t, g, "root", "", "%2F")
+	addUser(t, g, "u", "", "%2F")
+	u := connectAMQP(t, b.Addresses, "u")
+	u.declare("filter", nil)
+	u.bind("filter", "amq.topic", "dev/#")
+	u.declare("key", nil)
+	u.bind("key", "amq.topic", "dev.#")
+	u.declare("indirect", nil)
+	u.bind("indirect", "amq.fanout", "")
+	u.try(func(ch *amqp.Channel) error { return ch.ExchangeBind("amq.fanout", "dev.#", "amq.topic", false, nil) })
+	u.declare("dead", nil)
+	u.bind("dead", "amq.direct", "dead")
+	u.declare("$share/g/dev/key", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.direct", "x-dead-letter-routing-key": "dead"})
+
+	check := func(when string, want ...string) {
+		t.Helper()
+		root, admin := connectDevice(t, b.Addresses, "root", "root"), connectAMQP(t, b.Addresses, "root")
+		root.publish("dev/key", "key", false)
+		admin.publish("amq.topic", "dev.key", "key")
+		root.publish("dev/state", "state", false)
+		for _, queue := range []string{"filter", "key", "indirect"} {
+			if got := admin.drain(queue); !slices.Equal(got, want) {
+				t.Errorf("queue %s %s: got %q, want %q", queue, when, got, want)
+			}
+		}
+	}
+	rulesCommand(t, b, "allow u read dev/#")
+	rulesCommand(t, b, "deny u read dev/key")
+	check("after the denial", "state")
+	harness.Wait(t, harness.Timeout, "the withheld dead letter", func() bool { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") > 0 })
+	if got := u.drain("dead"); len(got) > 0 {
+		t.Errorf("dead letters after the denial: got %q, want none", got)
+	}
+	b.Stop()
+	b.Run()
+	check("after a restart", "state")
+
+	admin := connectAMQP(t, b.Addresses, "root")
+	admin.bind("filter", "amq.topic", "dev/#")
+	admin.bind("key", "amq.topic", "dev.#")
+	admin.try(func(ch *amqp.Channel) error { return ch.ExchangeBind("amq.fanout", "dev.#", "amq.topic", false, nil) })
+	check("after another user has bound it", "key", "key", "state")
+}
+
+func TestDeclaringAQueueOnATopicDoesNotLiftMQTTRules(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	g := guest(b.Addresses)
+	addUser(t, g, "root", "", "%2F")
+	api := addUser(t, g, "u", "management", "%2F")
+	rulesCommand(t, b, "allow u readwrite own/#")
+	connectDevice(t, b.Addresses, "root", "root", persistent).subscribe("$share/alarm/alarm")
+	for _, topic := range []string{"secret%2Flog", "own%2Flog", "orders"} {
+		g.Must(t, "PUT", "topics/%2F/"+topic, `{}`)
+	}
+	u := connectAMQP(t, b.Addresses, "u")
+	if u.declare("alarm", nil) {
+		t.Error("declare on the topic of a shared subscription: got success, want a refusal")
+	}
+	if status, body := api.Call(t, "PUT", "exchanges/%2F/amq.direct/log", `{"topic":"alarm"}`); status < 400 {
+		t.Errorf("exchange log on the topic of a shared subscription: got %d %s, want a refusal", status, body)
+	}
+	for queue, want := range map[string]bool{"secret/log": false, "own/log": true, "orders": true} {
+		if got := u.declare(queue, amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.fanout"}); got != want {
+			t.Errorf("declare %s with a dead-letter exchange: got %t, want %t", queue, got, want)
+		}
+	}
+}

@@ -219,12 +219,12 @@ func decodeExchange(m *pb.Exchange) kernel.Exchange {
 func encodeBinding(v *Binding) *pb.Binding {
 	return &pb.Binding{
 		Tenant: []byte(v.Tenant), Exchange: []byte(v.Exchange), Destination: []byte(v.Queue), ToExchange: v.ToExchange,
-		Key: []byte(v.Key), Arguments: pb.NewArguments(v.Arguments),
+		Key: []byte(v.Key), Arguments: pb.NewArguments(v.Arguments), Author: []byte(v.Author),
 	}
 }
 
 func decodeBinding(m *pb.Binding) Binding {
-	return Binding{string(m.Tenant), kernel.Binding{
+	return Binding{Tenant: string(m.Tenant), Author: string(m.Author), Binding: kernel.Binding{
 		Exchange: string(m.Exchange), Queue: string(m.Destination), ToExchange: m.ToExchange,
 		Key: string(m.Key), Arguments: pb.KernelArguments(m.Arguments),
 	}}

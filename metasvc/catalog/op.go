@@ -295,11 +295,13 @@ func (op DropBinding) apply(s *State, res *Result) error {
 }
 
 func (s *State) dropBinding(b *Binding, res *Result) {
-	if !s.HasBinding(b) {
+	key := bindingKey(b, target(b), b.Exchange)
+	stored, ok := s.bindings.Get(key)
+	if !ok {
 		return
 	}
 	s.sources = s.sources.Delete(bindingKey(b, b.Exchange, target(b)))
-	_ = remove(&s.bindings, bindingKey(b, target(b), b.Exchange), DropBinding{*b}, res)
+	_ = remove(&s.bindings, key, DropBinding{*stored}, res)
 	if x, ok := s.Exchange(b.Tenant, b.Exchange); ok && x.AutoDelete && !s.sources.HasPrefix(join(b.Tenant, b.Exchange, "")) {
 		s.dropExchange(b.Tenant, b.Exchange, res)
 	}

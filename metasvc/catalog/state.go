@@ -47,6 +47,9 @@ type ShareGroup struct {
 type Binding struct {
 	Tenant string
 	kernel.Binding
+	// Author is the auth.Subject that made a binding from kernel.ExchangeTopic, which carries only what
+	// its MQTT rules allow it to read. It may be empty, and is not part of the binding's identity.
+	Author string
 }
 
 // topicEntry is a topic with the values that the catalog derives for it.
@@ -178,6 +181,15 @@ func (s *State) HoldersOf(topic kernel.TopicID, group string, fn func(holder str
 // HasBinding reports whether a binding exists.
 func (s *State) HasBinding(b *Binding) bool {
 	return s.bindings.Has(bindingKey(b, target(b), b.Exchange))
+}
+
+// BindingAuthor returns the stored Author of a binding. ok is false if the binding does not exist.
+func (s *State) BindingAuthor(b *Binding) (author string, ok bool) {
+	stored, ok := s.bindings.Get(bindingKey(b, target(b), b.Exchange))
+	if !ok {
+		return "", false
+	}
+	return stored.Author, true
 }
 
 // BindingsFrom calls fn for the bindings whose source is an exchange.

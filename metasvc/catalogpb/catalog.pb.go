@@ -1355,6 +1355,7 @@ type Binding struct {
 	ToExchange    bool                   `protobuf:"varint,4,opt,name=to_exchange,json=toExchange,proto3" json:"to_exchange,omitempty"`
 	Key           []byte                 `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
 	Arguments     []*Argument            `protobuf:"bytes,6,rep,name=arguments,proto3" json:"arguments,omitempty"`
+	Author        []byte                 `protobuf:"bytes,7,opt,name=author,proto3" json:"author,omitempty"` // the subject whose MQTT rules limit a binding from amq.topic; not part of its identity
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1427,6 +1428,13 @@ func (x *Binding) GetKey() []byte {
 func (x *Binding) GetArguments() []*Argument {
 	if x != nil {
 		return x.Arguments
+	}
+	return nil
+}
+
+func (x *Binding) GetAuthor() []byte {
+	if x != nil {
+		return x.Author
 	}
 	return nil
 }
@@ -3387,7 +3395,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\fR\bexchange\x12\x14\n" +
 	"\x05topic\x18\x03 \x01(\fR\x05topic\x12\x12\n" +
-	"\x04user\x18\x04 \x01(\fR\x04user\"\xcb\x01\n" +
+	"\x04user\x18\x04 \x01(\fR\x04user\"\xe3\x01\n" +
 	"\aBinding\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\fR\bexchange\x12 \n" +
@@ -3395,7 +3403,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vto_exchange\x18\x04 \x01(\bR\n" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
-	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xdc\x04\n" +
+	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
+	"\x06author\x18\a \x01(\fR\x06author\"\xdc\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +

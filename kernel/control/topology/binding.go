@@ -45,10 +45,15 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil {
 			return err
 		}
-		if ch.state.HasBinding(&binding) {
+		author, exists := ch.state.BindingAuthor(&binding)
+		if exists && !c.isNarrowed(b, author) {
 			ch.found(bindingKey(&binding))
 			return nil
 		}
+		if exists { // this user may read all that it matches, and takes it over
+			ch.add(catalog.DropBinding{Binding: binding})
+		}
+		binding.Author = c.bindingAuthor(&b)
 		ch.add(catalog.PutBinding{Binding: binding})
 		added = true
 		return nil

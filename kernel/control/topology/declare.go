@@ -195,8 +195,14 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if t.Internal {
 		return locked(t.Tenant, q.Name)
 	}
-	if err := checkShareable(t); err != nil {
+	if err := cmp.Or(checkShareable(t), c.allowKeeping(t)); err != nil {
 		return err
+	}
+	// Its dead letters would carry what the MQTT topic of that name has put into the log.
+	if namesDeadLetterExchange(q.Arguments) && c.isGuardedAsMQTT(t.Name) {
+		if err := c.AllowMQTTName(kernel.Read, t.Name); err != nil {
+			return err
+		}
 	}
 	if t.ExpiresAt.IsZero() {
 		current := &kernel.Queue{Durable: !t.Volatile(), Type: q.Type, AutoDelete: q.AutoDelete, Arguments: q.Arguments}

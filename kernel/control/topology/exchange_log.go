@@ -112,6 +112,9 @@ func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic
 	if IsQueue(ch.state, t) && !inUse && (!c.operator || !t.Log) || !IsLog(t) {
 		return nil, kernel.Errorf(kernel.CodePrecondition, KindTopic, t.Name, "'%s' is a queue; an exchange log needs a topic of its own", t.Name)
 	}
+	if err := c.allowKeeping(t); err != nil {
+		return nil, err
+	}
 	if !t.Log {
 		next := keptAsLog(t)
 		next.Log = true

@@ -201,16 +201,20 @@ func (c *Client) Provision(name string) error {
 }
 
 // KeepAsLog makes a temporary topic permanent before a Kafka producer writes to it. The caller
-// checks permissions. Errors: CodeNotFound.
+// checks the permission to write. Errors: CodeNotFound, CodeAccessRefused.
 func (c *Client) KeepAsLog(name string) error {
 	return c.change(func(ch *change) error {
 		t, ok := ch.topic(name)
 		if !ok {
 			return NoTopic(name)
 		}
-		if IsTemporary(t) {
-			ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
+		if !IsTemporary(t) {
+			return nil
 		}
+		if err := c.allowKeeping(t); err != nil {
+			return err
+		}
+		ch.add(catalog.PutTopic{Topic: keptAsLog(t)})
 		return nil
 	})
 }

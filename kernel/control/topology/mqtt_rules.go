@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
@@ -104,6 +105,21 @@ func (s *Service) AuthorMayRead(tenant *metacache.Tenant, author string, addr ke
 	return !r.HasMQTTRules() || addr.Kind == kernel.Plain && !c.isGuardedAsMQTT(addr.Topic) || r.MayName(kernel.Read, addr.Topic)
 }
 
+// DeclarerMayRead is AuthorMayRead for the declarer of a queue whose own arguments name a
+// dead-letter exchange. It is true for other share groups.
+func (s *Service) DeclarerMayRead(tenant *metacache.Tenant, addr kernel.ShareGroupAddress) bool {
+	g, ok := findGroup(s.view.State(), addr)
+	if !ok {
+		return true
+	}
+	q := metacache.Declaration(g.topic, g.ShareGroup)
+	return q == nil || q.Declarer == "" || !namesDeadLetterExchange(q.Arguments) || s.AuthorMayRead(tenant, q.Declarer, addr)
+}
+
+func namesDeadLetterExchange(arguments []kernel.Argument) bool {
+	return queuesettings.Find(arguments, queuesettings.DeadLetterExchange) != nil
+}
+
 // isGuardedAsMQTT reports whether reading a queue or Kafka topic needs the permission for the MQTT
 // topic of its name.
 func (c *Client) isGuardedAsMQTT(name string) bool {
@@ -126,4 +142,35 @@ func (c *Client) exactBinding(b kernel.Binding) (_ kernel.Binding, ok bool) {
 		return b, false
 	}
 	return routing.AsFilterBinding(b)
+}
+
+// bindingAuthor returns catalog.Binding.Author for a binding that c makes. It is empty if the MQTT
+// rules that have authorized the binding cannot change.
+func (c *Client) bindingAuthor(b *kernel.Binding) string {
+	if g := c.Identity().Grant; b.Exchange != kernel.ExchangeTopic || g != nil && len(g.Roles) == 0 {
+		return ""
+	}
+	return c.declarer()
+}
+
+// isNarrowed reports whether the MQTT rules of a binding's author withhold some of what it matches.
+func (c *Client) isNarrowed(b kernel.Binding, author string) bool {
+	if author == "" {
+		return false
+	}
+	r := c.Rights().Other(author, c.tenant.Name())
+	if !r.HasMQTTRules() {
+		return false
+	}
+	exact, ok := routing.AsFilterBinding(b)
+	return !ok || exact.Key != b.Key || !r.MayName(kernel.Read, b.Key)
+}
+
+// allowKeeping checks that the user may make a permanent queue or Kafka topic of t. If t exists only
+// for the subscribers of an MQTT topic, that would end what rulesWithhold does for them.
+func (c *Client) allowKeeping(t *kernel.Topic) error {
+	if t.Auto && !hasLevels(t.Name) && c.MayReadPlain(t.Name) && c.rulesWithhold(t.Name) {
+		return c.AllowMQTTName(kernel.Read, t.Name)
+	}
+	return nil
 }

@@ -69,8 +69,7 @@ func rulesAllowKey(r *auth.Rights, key string) bool {
 
 // AuthorMayRead implements routing.Sender.
 func (s Sender) AuthorMayRead(tenant, author, name string) bool {
-	r := s.Rights.Other(author, tenant)
-	return !r.HasMQTTRules() || r.MayName(kernel.Read, name)
+	return s.Rights.AuthorMayRead(author, tenant, name)
 }
 
 // WithAuthor implements routing.Sender.

@@ -91,6 +91,9 @@ func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kerne
 		if !ok || !IsLog(t) {
 			return NoTopic(name)
 		}
+		if err := c.allowKeeping(t); err != nil {
+			return err
+		}
 		next, err = fn(t)
 		if next != nil {
 			ch.add(catalog.PutTopic{Topic: *next})

@@ -40,7 +40,7 @@ func (a *attempt) retry() {
 	a.batch.Done(a.index, true)
 }
 
-// withhold keeps a letter that the author of the policy that redirects it may not read.
+// withhold keeps a letter that the queue's declarer, or the author of the policy that redirects it, may not read.
 func (a *attempt) withhold(from topology.Sender) {
 	b := a.batch
 	switch {

@@ -70,12 +70,12 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 	cancel()
 	t, ok := s.cfg.View.Tenant(b.Address.Tenant)
 	from := s.cfg.Topology.DeadLetterSender(b.Address)
-	readable := true
+	readable := !ok || s.cfg.Topology.DeclarerMayRead(t, b.Address)
 	// The author comes from the batch, like the exchange: the view may have another policy by now.
 	if author := b.Limits.DeadLetterAuthor; author != "" {
 		from.Tenant = b.Address.Tenant
 		from.Authors = []string{author}
-		readable = !ok || s.cfg.Topology.AuthorMayRead(t, author, b.Address)
+		readable = readable && (!ok || s.cfg.Topology.AuthorMayRead(t, author, b.Address))
 	}
 	p := s.cfg.Publish.NewRepublisher(s.ctx.Done(), publish.Eager)
 	for i := range b.Letters {

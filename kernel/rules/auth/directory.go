@@ -25,6 +25,7 @@ type Directory struct {
 	src         Source
 	compiled    *patterns
 	authorizers map[string]Authorizer // by Link.Name
+	authors     authorCache
 }
 
 // NewDirectory returns the directory of a source. It asks those links that are Authorizers about

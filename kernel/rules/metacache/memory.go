@@ -136,7 +136,7 @@ func queueSize(q *kernel.Queue) int64 {
 func bindingSize(b *catalog.Binding) int64 {
 	levels := int64(strings.Count(b.Key, ".") + strings.Count(b.Key, "/"))
 	return bindingBytes + bindingLevelBytes*levels + 4*int64(len(b.Exchange)+len(b.Queue)+len(b.Key)) +
-		bindingArgumentCopies*kernel.ArgumentBytes(b.Arguments)
+		bindingArgumentCopies*kernel.ArgumentBytes(b.Arguments) + argumentCopies*int64(len(b.Author))
 }
 
 // eachGrowth calls fn with the bytes by which changes grow or shrink the objects of a tenant. changes

@@ -89,7 +89,7 @@ func (u *update) apply(op catalog.Op) {
 		d.table = d.table.SetLog(op.Exchange, nil)
 	case catalog.PutBinding:
 		d := u.draft(op.Binding.Tenant)
-		d.table, _ = d.table.Bind(op.Binding.Binding)
+		d.table, _ = d.table.BindAs(op.Binding.Binding, op.Binding.Author)
 	case catalog.DropBinding:
 		d := u.draft(op.Binding.Tenant)
 		d.table, _ = d.table.Unbind(op.Binding.Binding)

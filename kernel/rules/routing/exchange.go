@@ -12,6 +12,7 @@ type edge struct {
 	seed    uint64   // consistent hash
 	weight  uint32
 	options Options
+	author  string // see BindAs
 }
 
 func newEdge(kind kernel.ExchangeType, b kernel.Binding) *edge {

@@ -1,7 +1,6 @@
 package routing
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -24,8 +23,8 @@ type Sender interface {
 	// RulesAllow reports whether its MQTT rules, if it has any, allow a routing key at
 	// kernel.ExchangeTopic. Unlike a topic permission, they also guard the ordinary bindings there.
 	RulesAllow(key string) bool
-	// AuthorMayRead reports whether the MQTT rules of a policy's author, if there are any, allow
-	// reading an MQTT topic.
+	// AuthorMayRead reports whether the MQTT rules of the author of a policy or binding, if there are
+	// any, allow reading a message on an MQTT topic.
 	AuthorMayRead(tenant, author, name string) bool
 	// WithAuthor returns a Sender that also needs the permissions of a policy's author.
 	WithAuthor(tenant, author string) Sender
@@ -105,9 +104,21 @@ func (m *Message) barred() bool {
 	return false
 }
 
-// readableBy reports whether the author of a policy may redirect the message from kernel.ExchangeTopic.
-func (m *Message) readableBy(to Alternate) bool {
-	return m.Sender.AuthorMayRead(to.Tenant, to.Author, cmp.Or(m.name, kernel.NameOfKey(m.Key)))
+// readableBy reports whether the author of a policy or binding may take the message from
+// kernel.ExchangeTopic. One readable key is enough.
+func (m *Message) readableBy(tenant, author string) bool {
+	switch {
+	case author == "" || m.Sender == nil:
+		return true
+	case m.name != "":
+		return m.Sender.AuthorMayRead(tenant, author, m.name)
+	}
+	for i := range m.keys() {
+		if m.Sender.AuthorMayRead(tenant, author, kernel.NameOfKey(m.key(i))) {
+			return true
+		}
+	}
+	return false
 }
 
 // maxDelay is the longest delay, ten years in milliseconds.
@@ -326,7 +337,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 	var e *exchange
 	matched, forged := 0, msg.forged()
 	take := func(b *edge) {
-		if msg.hides(e, b) {
+		if msg.hides(e, b) || !msg.readableBy(t.tenant, b.author) {
 			return
 		}
 		matched++
@@ -381,7 +392,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		case to.Author == "" || msg.Sender == nil:
 			m.Trace.addAlternate(e.Name, to.Exchange)
 			t.enter(m, to.Exchange)
-		case e.Name == kernel.ExchangeTopic && !msg.readableBy(to):
+		case e.Name == kernel.ExchangeTopic && !msg.readableBy(to.Tenant, to.Author):
 		default:
 			m.redirects = append(m.redirects, redirect{to.Exchange, msg.Sender.WithAuthor(to.Tenant, to.Author)})
 		}

@@ -217,12 +217,17 @@ func (t *Table) Exchanges(fn func(kernel.Exchange)) {
 
 // Bind adds a binding. It reports false, and changes nothing, if an equal one
 // is there or an end is missing.
-func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
+func (t *Table) Bind(b kernel.Binding) (*Table, bool) { return t.BindAs(b, "") }
+
+// BindAs is Bind for a binding that matches only the messages that its author may read; see
+// Sender.AuthorMayRead. An empty author may read all.
+func (t *Table) BindAs(b kernel.Binding, author string) (*Table, bool) {
 	e, ok := t.exchanges.Get(b.Exchange)
 	if !ok || !t.HasTarget(&b) || t.HasBinding(b) {
 		return t, false
 	}
 	c, n := *t, newEdge(e.kind, b)
+	n.author = author
 	c.exchanges = c.exchanges.Put(b.Exchange, e.bind(n))
 	c.targets = c.targets.Put(bindingKey(&b), n)
 	c.bindings++
