@@ -74,13 +74,19 @@ func BenchmarkPeers(b *testing.B) {
 	}
 }
 
-// BenchmarkPeerClusters compares three nodes with three RabbitMQ nodes and a quorum queue. Clients
-// use the node that leads the queue, except in the last row.
+// BenchmarkPeerClusters compares three nodes with three RabbitMQ nodes and a quorum queue, or with
+// the build that -baseline names. Clients use the node that leads the queue, except in the last row.
 func BenchmarkPeerClusters(b *testing.B) {
-	peers := rabbitMQTargets(b, 3)
-	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true})
-	harness.Must(b, c.WaitHealthy(clusterTimeout))
-	harness.Must(b, c.Nodes[0].Put("/api/policies/%2F/bench", fmt.Sprintf(`{"pattern":"","definition":{"data-group":%d}}`, harness.HomeGroup)))
+	ours := clusterTargets(b, "")
+	name := "baseline"
+	var peer func(distance int) target
+	if *baseline != "" {
+		peer = clusterTargets(b, *baseline)
+	} else {
+		name = "RabbitMQ"
+		peers := rabbitMQTargets(b, 3)
+		peer = func(distance int) target { return peers[distance] }
+	}
 	printHeader(comparisonColumns()...)
 	for _, row := range []struct {
 		title, args string
@@ -96,12 +102,23 @@ func BenchmarkPeerClusters(b *testing.B) {
 			continue
 		}
 		results := alternate(*runs, func(i int) bench.Result {
-			leader, err := c.Leader(clusterTimeout)
-			harness.Must(b, err)
-			pair := [2]target{nodeTarget(c.Nodes[(leader.ID-1+row.distance)%3]), peers[row.distance]}
+			pair := [2]target{ours(row.distance), peer(row.distance)}
 			return pair[i].run(b, "amqp-confirm", loadArguments(row.args)...)
 		})
-		printRow(comparison(row.title, "RabbitMQ", results)...)
+		printRow(comparison(row.title, name, results)...)
+	}
+}
+
+// clusterTargets starts three nodes of a binary; "" selects the default. The result returns the node
+// at a distance from the leader of all queues.
+func clusterTargets(b *testing.B, binary string) func(distance int) target {
+	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true, Binary: binary})
+	harness.Must(b, c.WaitHealthy(clusterTimeout))
+	harness.Must(b, c.Nodes[0].Put("/api/policies/%2F/bench", fmt.Sprintf(`{"pattern":"","definition":{"data-group":%d}}`, harness.HomeGroup)))
+	return func(distance int) target {
+		leader, err := c.Leader(clusterTimeout)
+		harness.Must(b, err)
+		return nodeTarget(c.Nodes[(leader.ID-1+distance)%3])
 	}
 }
 
