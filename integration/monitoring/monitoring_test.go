@@ -117,6 +117,10 @@ func startLoad(t *testing.T, at harness.Addresses) func() {
 	harness.Must(t, err)
 	device := at.DialMQTT(t, "device")
 	analytics := at.DialKafka(t, kgo.ConsumerGroup("analytics"), kgo.ConsumeTopics("readings"), kgo.DisableAutoCommit())
+	harness.Declare(t, ch, "orders")
+	unfinished := at.DialKafka(t, kgo.TransactionalID("unfinished"), kgo.TransactionTimeout(10*time.Minute))
+	harness.Must(t, unfinished.BeginTransaction())
+	harness.Must(t, unfinished.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
 	return func() {
 		harness.WaitToken(t, device.Publish("sensors/kitchen", 1, false, "21.5"))
 		harness.Must(t, harness.Receive(t, deliveries).Ack(false))

@@ -66,7 +66,8 @@ func TestBadTokensAreRefusedOnEveryProtocol(t *testing.T) {
 }
 
 func TestPermissionsComeFromScopesAndRoles(t *testing.T) {
-	p, b := start(t, "--oidc-role-claims", "realm_access.roles")
+	// By default an MQTT 3 client cannot tell that its publish was refused.
+	p, b := start(t, "--oidc-role-claims", "realm_access.roles", "--mqtt-close-on-denial")
 	put(t, b.Addresses, "roles/operator", `{"tags":["management"],"permissions":[{"vhost":"/","configure":"^alice$","write":".*","read":"",
 		"topics":[{"exchange":"amq.topic","write":"^{username}$","read":""}]}]}`)
 	put(t, b.Addresses, "roles/root", `{"tags":["administrator"],"permissions":[{"vhost":"/","configure":".*","write":".*","read":".*"}]}`)
