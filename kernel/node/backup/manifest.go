@@ -21,7 +21,7 @@ import (
 // The manifest of a backup: docs/internals/formats/backup.md. It is written last.
 const (
 	manifestName   = "backup.json"
-	manifestFormat = 1
+	manifestFormat = 2
 	maxManifest    = 256 << 20
 	maxBackupFiles = 1 << 20
 )
@@ -100,6 +100,9 @@ func decodeManifest(r io.Reader) (*backupManifest, error) {
 	m := new(backupManifest)
 	if err := json.Unmarshal(line, m); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrBackup, manifestName, err)
+	}
+	if m.Format < manifestFormat {
+		return nil, fmt.Errorf("%w: %w", ErrBackup, version.ErrDevelopment)
 	}
 	if m.Format != manifestFormat {
 		return nil, fmt.Errorf("%w: manifest format is %d, want %d", ErrBackup, m.Format, manifestFormat)

@@ -91,6 +91,7 @@ func TestCorruptManifest(t *testing.T) {
 func TestManifestNames(t *testing.T) {
 	for what, change := range map[string]func(*backupManifest){
 		"another format":      func(m *backupManifest) { m.Format++ },
+		"an earlier format":   func(m *backupManifest) { m.Format-- },
 		"a later version":     func(m *backupManifest) { m.ClusterVersion++ },
 		"a group is missing":  func(m *backupManifest) { m.Groups = m.Groups[:1] },
 		"above":               func(m *backupManifest) { m.Files[0].Name = "../wal/a" },

@@ -58,6 +58,15 @@ type Identity struct {
 	Used   bool   `json:"used,omitempty"`
 }
 
+// nodeFile is the JSON layout of node.json.
+type nodeFile struct {
+	// Format is nodeFileFormat. Development builds with other formats at the same cluster version omit it.
+	Format int `json:"format"`
+	Identity
+}
+
+const nodeFileFormat = 2
+
 const (
 	NodeFileName = "node.json"
 	LockFileName = "lock"
@@ -112,11 +121,15 @@ func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (n Identity, err err
 	if err = errors.Join(err, f.Close()); err != nil {
 		return n, err
 	}
-	if err := json.Unmarshal(data, &n); err != nil {
+	var file nodeFile
+	if err := json.Unmarshal(data, &file); err != nil {
 		return n, fmt.Errorf("%s: %w", NodeFileName, err)
 	}
+	n = file.Identity
 	if n.Cluster == "" && !n.Used { // it has no data, and may have been refused for its version
 		n.ClusterVersion = version.Latest
+	} else if file.Format < nodeFileFormat && n.ClusterVersion <= version.V1 {
+		return n, fmt.Errorf("%w; the directory was not changed", version.ErrDevelopment)
 	}
 	if err := version.Check(n.ClusterVersion, n.Release); err != nil {
 		return n, fmt.Errorf("%w; the directory was not changed", err)
@@ -211,7 +224,7 @@ func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, e
 // WriteIdentity atomically replaces node.json.
 func WriteIdentity(fsys vfs.FS, dir string, n Identity) error {
 	n.Release = cmp.Or(n.ClusterVersion.Release(), n.Release)
-	data, err := json.Marshal(n)
+	data, err := json.Marshal(nodeFile{nodeFileFormat, n})
 	if err != nil {
 		return err
 	}

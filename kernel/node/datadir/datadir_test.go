@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -126,5 +127,17 @@ func TestRefusesOlderDirectory(t *testing.T) {
 	brokertest.Must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{ClusterVersion: version.Oldest - 1, Node: "1", Used: true}))
 	if _, _, err := datadir.Open(vfs.OS(), dir, "", false); !errors.Is(err, version.ErrUnsupported) {
 		t.Errorf("opening a directory of the previous format: got %v, want %v", err, version.ErrUnsupported)
+	}
+}
+
+func TestRefusesDirectoryOfDevelopmentBuild(t *testing.T) {
+	dir := t.TempDir()
+	file := `{"cluster_version":1,"release":"0.1.0","node":"1","cluster":"c","used":true}`
+	brokertest.Must(t, os.WriteFile(filepath.Join(dir, datadir.NodeFileName), []byte(file), 0o600))
+	if _, _, err := datadir.Open(vfs.OS(), dir, "", false); !errors.Is(err, version.ErrDevelopment) {
+		t.Errorf("Open = %v, want %v", err, version.ErrDevelopment)
+	}
+	if _, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, version.ErrDevelopment) {
+		t.Errorf("Recover = %v, want %v", err, version.ErrDevelopment)
 	}
 }
