@@ -209,7 +209,7 @@ config:
 	}
 	node, objects := endpoints[0], endpoints[1]
 	await(objects.Scheme, objects.Port, objects.Path, objects.BasicAuth, `rabbitmq_queue_messages{queue="orders"`)
-	metrics := await(node.Scheme, node.Port, node.Path, node.BasicAuth, "trivium_listener_connections")
+	metrics := await(node.Scheme, node.Port, node.Path, node.BasicAuth, `trivium_vhost_memory_bytes{`)
 	for _, plain := range []string{"amqp", "mqtt", "kafka", "http"} {
 		if strings.Contains(metrics, `listener="`+plain+`"`) {
 			t.Errorf("the plain %s listener is on, want it off", plain)

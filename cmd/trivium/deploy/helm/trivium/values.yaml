@@ -114,7 +114,8 @@ serviceMonitor:
   enabled: false
   labels: {}
   interval: 30s
-  # Also scrape the metrics of queues, exchanges and consumer groups, which need a login.
+  # Also scrape the metrics of queues, exchanges and consumer groups, which need a login. So do
+  # the node's metrics of tenants, which are left out if this is false and existingSecret is empty.
   perObject: true
   # A Secret with the keys "username" and "password" of a user with the monitoring tag. If empty,
   # the chart adds the user trivium-monitoring to the definitions.

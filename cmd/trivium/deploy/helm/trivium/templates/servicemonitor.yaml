@@ -27,7 +27,7 @@ spec:
       {{- if eq $scheme "https" }}
       tlsConfig: {{ mergeOverwrite (dict "serverName" (printf "%s.%s.svc" $name $.Release.Namespace)) $monitor.tlsConfig | toJson }}
       {{- end }}
-      {{- if ne $path "/metrics" }}
+      {{- if or $monitor.perObject $monitor.existingSecret }}
       {{- $secret := $monitor.existingSecret | default (print $name "-monitoring") }}
       basicAuth:
         username: {name: {{ $secret }}, key: username}
