@@ -80,6 +80,60 @@ func TestOnlyTransfersPassBeyondTwiceTheQuota(t *testing.T) {
 	harness.Receive(t, copies)
 }
 
+func TestDelayedMessageWaitsBeyondTwiceTheQuota(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	v := newSmallTenant(t)
+	_, ch := v.amqp()
+	harness.Must(t, ch.ExchangeDeclare("x", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	for _, name := range []string{"a", "b"} {
+		harness.Declare(t, ch, name)
+		harness.Must(t, ch.QueueBind(name, "", "x", false, nil))
+	}
+	harness.Declare(t, ch, "ballast")
+	harness.PublishConfirmed(t, ch, "", "ballast", amqp.Publishing{Body: make([]byte, 100_000)})
+	// The delay must outlast the change of the quota.
+	harness.PublishConfirmed(t, ch, "x", "", amqp.Publishing{Headers: amqp.Table{"x-delay": int32(8000)}})
+	v.limit(object{"max-stored-bytes": 1000})
+	v.awaitRefusals(1)
+	if _, ok, err := ch.Get("a", true); ok || err != nil {
+		t.Fatalf("basic.get beyond twice the quota = %v, %v, want no message", ok, err)
+	}
+	v.limit(object{"max-stored-bytes": nil})
+	for _, name := range []string{"a", "b"} {
+		deliveries, err := ch.Consume(name, "", true, false, false, false, nil)
+		harness.Must(t, err)
+		harness.Receive(t, deliveries)
+	}
+}
+
+func TestLocalShovelKeepsToTheRate(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	const messages, rate = 60, 20
+	v := newTenant(t, shared, object{})
+	_, ch := v.amqp()
+	harness.Declare(t, ch, "from")
+	harness.Declare(t, ch, "to")
+	for range messages {
+		harness.PublishConfirmed(t, ch, "", "from", amqp.Publishing{})
+	}
+	v.limit(object{"max-message-rate": rate})
+	begin := time.Now()
+	v.api().Must(t, "PUT", "parameters/shovel/"+v.name+"/s", object{"value": object{
+		"src-uri": "amqp:///" + v.name, "src-queue": "from", "dest-uri": "amqp:///" + v.name, "dest-queue": "to",
+	}})
+	deliveries, err := ch.Consume("to", "", true, false, false, false, nil)
+	harness.Must(t, err)
+	for range messages {
+		harness.Receive(t, deliveries)
+	}
+	// The burst takes a second off.
+	if took, least := time.Since(begin), (messages/rate-1)*time.Second*3/4; took < least {
+		t.Errorf("shoveling took %v, want at least %v", took, least)
+	}
+}
+
 func TestNewOffsetsStopAtTwiceTheQuota(t *testing.T) {
 	v := newTenant(t, shared, object{"max-stored-bytes": 100_000})
 	admin := kadm.NewClient(v.kafka())
@@ -174,6 +228,16 @@ func TestConsumersKeepToTheirRate(t *testing.T) {
 			return func() {
 				for range messages {
 					harness.Receive(t, received)
+				}
+			}
+		},
+		"ShareFetch": func(t *testing.T, v tenant, _ *amqp.Channel) func() {
+			return func() {
+				c := v.kafka(kgo.ShareGroup("q"), kgo.ConsumeTopics("q"))
+				for n := 0; n < messages; {
+					fetches := c.PollFetches(t.Context())
+					harness.Must(t, fetches.Err())
+					n += fetches.NumRecords()
 				}
 			}
 		},
