@@ -247,3 +247,31 @@ func testDepthAndPurgeCoverMessagesBehindTransaction(t *testing.T, at, backend h
 		t.Errorf("queue.purge after the abort = %d, %v, want 2", n, err)
 	}
 }
+
+func TestWritesBehindTransactionReachSubscribersAfterKill(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	b := harness.Start(t)
+	ch := channelAs(t, b.Addresses, "guest")
+	harness.Declare(t, ch, "state")
+	values := make(chan string, 10)
+	persistent := func(o *mqtt.ClientOptions) {
+		o.SetCleanSession(false).SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { values <- string(m.Payload()) })
+	}
+	device := b.DialMQTT(t, "device", persistent)
+	harness.WaitToken(t, device.Subscribe("state", 1, nil))
+	device.Disconnect(1000)
+	k := b.DialKafka(t, kgo.TransactionalID("state"))
+	beginTransaction(t, k, []string{"state"}, "1")
+	harness.PublishConfirmed(t, ch, "", "state", amqp.Publishing{Body: []byte("2"), DeliveryMode: amqp.Persistent})
+	harness.Must(t, b.DialKafka(t).ProduceSync(within(t), &kgo.Record{Topic: "state", Value: []byte("3")}).FirstErr())
+	b.Kill()
+	b.Run()
+	harness.Must(t, k.EndTransaction(within(t), kgo.TryCommit))
+	b.DialMQTT(t, "device", persistent)
+	for want := 1; want <= 3; want++ {
+		if got := harness.Receive(t, values); got != fmt.Sprint(want) {
+			t.Fatalf("got %q, want %d", got, want)
+		}
+	}
+}

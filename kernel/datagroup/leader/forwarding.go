@@ -17,6 +17,7 @@ const (
 	// forwardRead is the size in bytes of one read of records for a Forwarder.
 	forwardRead = 256 << 10
 	// forwardWorkers is how many partitions are forwarded at a time, so that their copies share commits.
+	// See forwardSlots for the exception.
 	forwardWorkers = 32
 	// forwardRetry is the pause after a failure.
 	forwardRetry = 100 * time.Millisecond
@@ -44,28 +45,70 @@ type forwarding struct {
 	released kernel.Notifier
 }
 
+// forwardSlots tracks the partitions that have a worker. A tenant without one may exceed
+// forwardWorkers, because slow subscribers can occupy a worker for a long time.
+type forwardSlots struct {
+	tenants map[store.PartitionID]string
+	workers map[string]int // by tenant
+}
+
+func newForwardSlots() *forwardSlots {
+	return &forwardSlots{make(map[store.PartitionID]string), make(map[string]int)}
+}
+
+// take reports whether a partition gets a worker, which must call release.
+func (s *forwardSlots) take(id store.PartitionID, tenant string) bool {
+	if _, busy := s.tenants[id]; busy || len(s.tenants) >= forwardWorkers && s.workers[tenant] > 0 {
+		return false
+	}
+	s.tenants[id] = tenant
+	s.workers[tenant]++
+	return true
+}
+
+func (s *forwardSlots) release(id store.PartitionID) {
+	tenant := s.tenants[id]
+	delete(s.tenants, id)
+	s.workers[tenant]--
+	if s.workers[tenant] == 0 {
+		delete(s.workers, tenant)
+	}
+}
+
 // run works until the term ends. A partition has at most one worker.
 func (f *forwarding) run() {
 	l := f.leader
-	busy := make(map[store.PartitionID]bool)
+	slots := newForwardSlots()
+	take := func(id store.PartitionID, topic kernel.TopicID) bool {
+		var tenant string
+		if t, ok := l.host.cfg.View.State().TopicByID(topic); ok {
+			tenant = t.Tenant
+		}
+		return slots.take(id, tenant)
+	}
 	finished := make(chan store.PartitionID, forwardWorkers)
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	for {
 		due := l.store.ForwardDue()
-		for _, u := range l.store.Unforwarded(busy, forwardWorkers-len(busy)) {
-			busy[u.Partition] = true
+		for _, u := range l.store.Unforwarded(take) {
 			workers.Go(func() {
 				if f.forward(u) != nil {
 					kernel.Sleep(l.ctx, forwardRetry)
 				}
-				finished <- u.Partition
+				select {
+				case finished <- u.Partition:
+				case <-l.ctx.Done():
+				}
 			})
 		}
 		select {
 		case <-due:
 		case id := <-finished:
-			delete(busy, id)
+			slots.release(id)
+			for len(finished) > 0 { // each search visits all partitions that wait
+				slots.release(<-finished)
+			}
 		case <-l.ctx.Done():
 			return
 		}

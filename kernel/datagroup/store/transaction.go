@@ -34,10 +34,10 @@ func (rep *Replica) WriteMarkers(ctx context.Context, targets []MarkerTarget, ma
 	return err
 }
 
-// Unforwarded lists up to most partitions, other than those in skip, with stable records that they
-// keep because of Forwarding or MarkerTarget.Forward.
-func (rep *Replica) Unforwarded(skip map[PartitionID]bool, most int) []Unforwarded {
-	return rep.fsm.Unforwarded(skip, most)
+// Unforwarded lists the partitions that take accepts, among those with stable records that they keep
+// because of Forwarding or MarkerTarget.Forward. take must not block or call the Replica.
+func (rep *Replica) Unforwarded(take func(PartitionID, kernel.TopicID) bool) []Unforwarded {
+	return rep.fsm.Unforwarded(take)
 }
 
 // ForwardDue returns a channel that is closed when Unforwarded may return more.

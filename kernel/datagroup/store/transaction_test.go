@@ -302,7 +302,7 @@ func TestDeleteRecordsSparesOpenAndUnforwardedRecords(t *testing.T) {
 	wantStart(2)
 	part := openPartition(t, g, parts[0])
 	want := []ForwardRange{{OffsetRange: log.OffsetRange{First: 2, Last: 3}}}
-	if got := g.Unforwarded(nil, 1); len(got) != 1 || !slices.Equal(got[0].Ranges, want) {
+	if got := g.Unforwarded(func(PartitionID, kernel.TopicID) bool { return true }); len(got) != 1 || !slices.Equal(got[0].Ranges, want) {
 		t.Fatalf("unforwarded offsets after a restart = %v, want %v", got, want)
 	}
 	must(t, g.Forwarded(soon(t), parts[0], 4))

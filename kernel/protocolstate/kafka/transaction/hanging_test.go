@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
@@ -83,7 +84,8 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 
 	b = brokertest.Open(t, dir)
 	replica = brokertest.StoreOf(t, b, topic)
-	brokertest.Until(t, "the records are released", func() bool { return len(replica.Unforwarded(nil, 1)) == 0 })
+	all := func(store.PartitionID, kernel.TopicID) bool { return true }
+	brokertest.Until(t, "the records are released", func() bool { return len(replica.Unforwarded(all)) == 0 })
 	c = brokertest.Connect(t, b)
 	brokertest.NewPublisher(t, c).ToTopic("t", "end")
 	session, _ = brokertest.AttachSession(t, c, "device", false, time.Hour)

@@ -62,15 +62,13 @@ func (m *Machine) noteForwarding(p *Partition) {
 	}
 }
 
-// Unforwarded lists up to most partitions that keep stable records, other than those in skip.
-func (m *Machine) Unforwarded(skip map[PartitionID]bool, most int) (list []Unforwarded) {
+// Unforwarded lists the partitions that keep stable records and that take accepts. take is called
+// with the lock held.
+func (m *Machine) Unforwarded(take func(PartitionID, kernel.TopicID) bool) (list []Unforwarded) {
 	m.Lock()
 	defer m.Unlock()
 	for id, p := range m.forwarding {
-		if len(list) == most {
-			break
-		}
-		if skip[id] || m.parts[id] != p {
+		if m.parts[id] != p || !take(id, p.topic.ID) {
 			continue
 		}
 		u := Unforwarded{Partition: id, Topic: p.topic.ID, Index: p.Index}
