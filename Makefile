@@ -195,8 +195,8 @@ bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 
 		-bench 'Transactions|StreamReplay' -benchtime $(or $(MESSAGES),500000)x ./integration/amqp -rabbitmq "$$rabbitmq"
 
 .PHONY: bench-failures
-bench-failures: bench-driver ## time clients during node and link failures beside RabbitMQ (needs root); ONLY=Trivium or RabbitMQ
-	$(call benchmark,FailedNode/$(ONLY)) $(if $(filter Trivium,$(ONLY)),,$(RABBITMQ))
+bench-failures: bench-driver ## errors, repeats and waits of clients during failures, beside RabbitMQ (needs root); ONLY=Trivium, RabbitMQ or Trivium/kill
+	$(call benchmark,FailedNode/$(ONLY)) $(if $(filter Trivium%,$(ONLY)),,$(RABBITMQ))
 
 bench-cluster: bench-driver ## compare three nodes with three RabbitMQ nodes
 	$(call benchmark,PeerClusters) $(RABBITMQ) $(BENCH)
