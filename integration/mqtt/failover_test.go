@@ -132,7 +132,7 @@ func drainer(p *peer, want <-chan int) {
 // Twenty leader transfers under load cause no disconnect, failed publish, reordering or
 // QoS 2 duplicate.
 func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
-	nodes := startCluster(t, "--cluster-heartbeat", "2s").Nodes // a busy machine must not cause an election
+	nodes := startCluster(t).Nodes
 	over := make(chan struct{})
 	var progress atomic.Int64
 	var publishing, consuming sync.WaitGroup
@@ -175,7 +175,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 	consuming.Wait()
 }
 
-// Without a quorum, clients stay connected and pings are answered. Requests wait a few
+// Without a quorum, clients stay connected and pings are answered. Requests wait 30
 // seconds and are then refused if the protocol version allows it.
 func TestMQTTWithoutLeader(t *testing.T) {
 	nodes := startCluster(t, "--connections-handshake-timeout=1s").Nodes
@@ -222,17 +222,17 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
 		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
-	begin := time.Now()
 	old.send(packet(wire.V311, 1, 1, "t", "refused"))
 	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
 	other.send((&wiretest.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
-	if code := c.publish("t", "refused"); code != wire.QuotaExceeded {
-		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
+	c.send(packet(wire.V5, 1, 2, "t", "refused"))
+	<-time.After(20 * time.Second)
+	c.quiet()
+	old.quiet()
+	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 2 || code != wire.QuotaExceeded {
+		t.Errorf("PUBACK %d 0x%02x, want ID 2 and Quota Exceeded", id, code)
 	}
-	if took := time.Since(begin); took < 2*time.Second || took > 20*time.Second {
-		t.Errorf("unexpected delay before the refusal: %v", took)
-	}
-	begin = time.Now()
+	begin := time.Now()
 	c.send(packet(wire.V5, 2, 3, "t", "refused"))
 	if id, code, _ := wire.ParseAck(wire.Pubrec, wire.V5, c.want(wire.Pubrec)); id != 3 || code != wire.QuotaExceeded {
 		t.Errorf("PUBREC %d 0x%02x, want ID 3 and Quota Exceeded", id, code)

@@ -13,7 +13,8 @@ import (
 const (
 	// leaderWaitTimeout is how long a request, and everything behind it, waits for a
 	// leader. After the timeout, requests fail immediately until there is a leader again.
-	leaderWaitTimeout = 5 * time.Second
+	// The kernel waits as long for the leader of a data group.
+	leaderWaitTimeout = 30 * time.Second
 	// leaderPoll is the retry interval while waiting.
 	leaderPoll = 20 * time.Millisecond
 	// stalledAckTimeout is how long a publish that was accepted before a disk alarm may stay

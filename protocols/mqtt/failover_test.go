@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -116,6 +117,28 @@ func TestLeaderAlarmDelaysPublishes(t *testing.T) {
 	}
 	p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))
 	p.wantEnd(wire.Success)
+}
+
+// A node without a lease makes a publisher wait as long as a data group without a leader does.
+func TestPublishWaitsForALeaseAsForALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Limits{})
+		p, _ := r.connect(v5("c"))
+		setAlarm := func(on bool) {
+			r.node.mu.Lock()
+			r.node.alarms.Leader.On = on
+			r.node.mu.Unlock()
+			r.node.last.onAlarm()
+		}
+		setAlarm(true)
+		p.send(publishPacket(wire.V5, 1, 1, "t", "v"))
+		time.Sleep(rpc.Timeout - time.Second)
+		p.quiet()
+		setAlarm(false)
+		if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); code != wire.Success || err != nil {
+			t.Errorf("PUBACK = 0x%02x, %v; want success", code, err)
+		}
+	})
 }
 
 // TestDiskAlarmEndsUnansweredPublish checks that a client is disconnected if a publish from before

@@ -20,7 +20,7 @@ const (
 
 	// settleTime is how long a connection that has ended waits for its publishes before it
 	// detaches its session. shortSettleTime applies at a takeover and at shutdown.
-	settleTime      = leaderWaitTimeout
+	settleTime      = 5 * time.Second
 	shortSettleTime = time.Second
 )
 
