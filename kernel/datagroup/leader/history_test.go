@@ -68,6 +68,10 @@ type recordState struct {
 
 func newHistory(t *testing.T, rng *rand.Rand) *history {
 	h := &history{fixture: newFixture(t), rng: rng, records: map[recordName]*recordState{}}
+	for range otherProcess + otherNodes { // only a process whose ID was issued counts as ended
+		h.apply(catalog.RegisterProcess{Node: "earlier"})
+	}
+	h.apply(catalog.EndProcess{ID: otherProcess + otherNodes})
 	for id := otherProcess; id < otherProcess+otherNodes; id++ {
 		h.apply(catalog.Process{ID: id, Node: fmt.Sprint("node ", id)})
 	}
@@ -257,6 +261,7 @@ func (h *history) claimPeriod() (ended bool) {
 		if h.rng.IntN(3) == 0 {
 			h.late = append(h.late, members...)
 			h.apply(catalog.EndProcess{ID: node})
+			h.claimEnded(members)
 			continue
 		}
 		for _, m := range members {
@@ -330,6 +335,24 @@ func (h *history) claim(m *member) {
 	}
 }
 
+// claimEnded lets some consumers of an ended process claim their records while the leader may still
+// accept the claims of others.
+func (h *history) claimEnded(members []*member) {
+	for _, m := range members {
+		if len(m.held) == 0 || h.rng.IntN(2) == 0 {
+			continue
+		}
+		lost, err := h.rejoin(m)
+		must(h.t, err)
+		if !slices.Equal(lost, m.held) {
+			h.violation("a consumer of %s whose process has ended lost %v, want %v", m.q.name, lost, m.held)
+		}
+		m.Leave()
+		h.remove(m)
+		h.late = slices.DeleteFunc(h.late, func(other *member) bool { return other == m })
+	}
+}
+
 func (h *history) claimLate(m *member) {
 	active := h.activeTag()
 	lost, err := h.rejoin(m)
@@ -354,5 +377,5 @@ func TestMutants(t *testing.T) {
 	slow.Skip(t)
 	run := mutants.Run{Test: "TestClaimPeriodHistories", Env: []string{"TRIVIUM_HISTORIES=30"}, Finding: "violation: .*"}
 	mutants.Check(t, run, "nodes-not-awaited", "exclusive-not-reserved", "exclusive-rejoins", "active-not-reserved",
-		"limits-before-claims", "claim-counts-delivery", "claims-end-at-stop", "fence-ends-claims")
+		"limits-before-claims", "claim-counts-delivery", "claims-end-at-stop", "fence-ends-claims", "ended-process-claims")
 }
