@@ -269,13 +269,12 @@ func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true})
 	victim := a.c.Nodes[2]
 	harness.Must(t, victim.Lead())
-	runLedger(t, a.c.Nodes, func(l *ledger) {
-		harness.Must(t, victim.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond}))
-		_, err := a.c.NextLeader(victim, ledgerTimeout)
-		harness.Must(t, err)
-		harness.Wait(t, ledgerTimeout, "changes stop waiting for the slow node", func() bool {
-			return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool { return strings.Contains(n.Output(), "node has a slow disk") })
-		})
-		l.awaitProgress()
+	l := a.startLedger(nil)
+	harness.Must(t, victim.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond}))
+	_, err := a.c.NextLeader(victim, ledgerTimeout)
+	harness.Must(t, err)
+	harness.Wait(t, ledgerTimeout, "changes stop waiting for the slow node", func() bool {
+		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool { return strings.Contains(n.Output(), "node has a slow disk") })
 	})
+	a.checkLedger(l, false)
 }
