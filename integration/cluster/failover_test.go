@@ -276,5 +276,7 @@ func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
 	harness.Wait(t, ledgerTimeout, "changes stop waiting for the slow node", func() bool {
 		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool { return strings.Contains(n.Output(), "node has a slow disk") })
 	})
+	a.hold(12 * time.Second) // longer than cluster.node_timeout
+	harness.Must(t, victim.ClearFaults())
 	a.checkLedger(l, false)
 }

@@ -19,7 +19,6 @@ type catchUps struct {
 // catchUp is an answered renewal.
 type catchUp struct {
 	round    uint64
-	start    time.Duration
 	revision uint64
 }
 
@@ -34,7 +33,7 @@ func (c *catchUps) add(next catchUp) {
 	c.pending = append(c.pending, next)
 }
 
-// applied completes the catch-ups up to a revision. Like a lease, they keep the node available.
+// applied completes the catch-ups up to a revision.
 func (l *lease) applied(revision uint64) {
 	c := &l.catchUps
 	var last catchUp
@@ -45,10 +44,15 @@ func (l *lease) applied(revision uint64) {
 	if last.round == 0 {
 		return
 	}
+	c.done.Store(last.round)
+	l.changed.Broadcast()
+}
+
+// stayAvailable keeps a slow process available as a lease from start would. If its disk hangs, the
+// controller ends it.
+func (l *lease) stayAvailable(start time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.done.Store(last.round)
-	l.outage.Store(max(l.outage.Load(), int64(last.start+l.cfg.outage())))
+	l.outage.Store(max(l.outage.Load(), int64(start+l.cfg.outage())))
 	l.report()
-	l.changed.Broadcast()
 }

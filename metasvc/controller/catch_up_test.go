@@ -16,16 +16,19 @@ func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
 		slow.slow.Store(true)
 		c.await("the slow node has no lease", func() bool { return !slow.HasLease() })
 		c.pass(DefaultLease)
-		for range 20 { // longer than the node timeout
+		for range 5 { // longer than the node timeout
 			slow.stopReplication()
 			begun := time.Now()
 			res, err := leader.Do(t.Context(), catalog.TakeProducers{Count: 1})
 			if err != nil || time.Since(begun) > DefaultLease/10 {
 				t.Fatalf("change on a healthy node: got %v after %v, want no wait for the slow node", err, time.Since(begun))
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+			ctx, cancel := context.WithTimeout(t.Context(), 6*DefaultLease)
 			err = slow.AwaitLease(ctx)
 			cancel()
+			if !slow.Available() || leader.State().ProcessFenced(process) {
+				t.Fatal("a slow node that lags is unavailable or fenced, want it to keep serving")
+			}
 			if err == nil {
 				t.Fatal("AwaitLease returned on a node that lacks a complete change")
 			}
@@ -59,4 +62,21 @@ func TestSlowMajorityKeepsItsLeases(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowNodeWhoseDiskHangsIsEnded(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		process := others[0].Process()
+		others[0].slow.Store(true)
+		c.await("the slow node has no lease", func() bool { return !others[0].HasLease() })
+		others[0].stopReplication()
+		if _, err := leader.Do(t.Context(), catalog.TakeProducers{Count: 1}); err != nil {
+			t.Fatal(err)
+		}
+		c.pass(catalog.DefaultNodeTimeout + DefaultLease)
+		if !leader.State().ProcessEnded(process) {
+			t.Error("the process still runs after the node timeout, want it ended")
+		}
+	})
 }

@@ -139,9 +139,11 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 		p.slow = req.Slow
 		kernel.Signal(g.wake)
 	}
+	progressed := req.Applied > p.applied
 	p.applied = max(p.applied, req.Applied)
-	// A process whose replica is stuck must be fenced, or it would delay all changes.
-	if p.applied >= p.due {
+	// A process whose replica is stuck must be fenced, or it would delay all changes. One that is marked
+	// as slow delays none, so any progress counts.
+	if p.applied >= p.due || progressed && g.cfg.Catalog.State().ProcessSlow(kernel.ProcessID(req.Process)) {
 		p.renewed = now
 		p.due = revision
 		if !p.fenced.IsZero() {
@@ -233,10 +235,16 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 		if late > 0 {
 			p.renewed = p.renewed.Add(min(late, now.Sub(p.renewed)))
 		}
+		silent := func() bool {
+			if state.ProcessSlow(id) { // its replica may stand still for most of the node timeout
+				return !pending(p.heard, leasesUntilFence*g.cfg.longestLease()) || !pending(p.renewed, g.cfg.nodeTimeout()-g.cfg.longestLease())
+			}
+			return !pending(p.renewed, leasesUntilFence*g.cfg.longestLease())
+		}
 		switch fenced := !p.fenced.IsZero(); {
 		case fenced && p.returned:
 			ops = append(ops, catalog.FenceProcess{ID: id, Slow: slow})
-		case !fenced && !p.local && (p.closed || !pending(p.renewed, leasesUntilFence*g.cfg.longestLease())):
+		case !fenced && !p.local && (p.closed || silent()):
 			ops = append(ops, catalog.FenceProcess{ID: id, Fenced: true})
 		case !fenced:
 			if p.reported && slow != state.ProcessSlow(id) {

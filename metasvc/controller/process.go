@@ -143,7 +143,8 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	case err != nil || resp.Ended:
 	case state.ProcessSlow(id):
 		if c.sync(ctx, c.registered.Load()) == nil {
-			c.lease.catchUps.add(catchUp{round: round, start: start, revision: resp.Progress.GetRevision()})
+			c.lease.stayAvailable(start)
+			c.lease.catchUps.add(catchUp{round: round, revision: resp.Progress.GetRevision()})
 			c.lease.applied(c.State().Revision())
 		}
 	case c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil:
