@@ -25,6 +25,8 @@ const (
 
 var errQueueLimit = kernel.Errorf(kernel.CodeLimit, "", "", "more than %d MiB are waiting for the leader of the data group", maxQueueBytes>>20)
 
+var errProcessEnded = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node was unreachable for too long")
+
 // appendQueue holds a group's appends in order until they have a final outcome, except those that were
 // direct calls. group.mu guards it.
 type appendQueue struct {
@@ -49,6 +51,7 @@ type entry struct {
 	token    uint64
 	size     int
 	queued   time.Time
+	process  uint32    // this node's when the append was made, or 0
 	failFast bool      // Append.FailFast
 	sequence *Sequence // may be nil
 
@@ -119,7 +122,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	}
 	g.calls.RUnlock()
 
-	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now(), failFast: a.FailFast, sequence: a.Sequence}
+	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now(), process: g.client.process.Load(), failFast: a.FailFast, sequence: a.Sequence}
 	e.size = encodeAppend(&e.msg, a)
 	if e.size > maxAppendBytes {
 		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
@@ -164,6 +167,7 @@ func (g *group) send() {
 	)
 	for {
 		located := c.cfg.Router.Changed()
+		g.failEnded()
 		g.failBrokenSequences()
 		g.mu.Lock()
 		if len(g.queue.entries) == 0 {
@@ -223,6 +227,23 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 		g.client.cfg.Logger.Debug().Err(err).Int("messages", len(list)).Msg("failed to reach a data group in time; the publishes fail")
 	}
 	g.reportUnanswered(list)
+}
+
+// failEnded fails the appends of this node's ended processes. Their clients have been given up, and may
+// have published newer messages through another node. No stream may be open.
+func (g *group) failEnded() {
+	var last time.Time
+	g.mu.Lock()
+	for _, e := range g.queue.entries {
+		if !g.client.ended(e.process) {
+			break
+		}
+		last = e.queued
+	}
+	g.mu.Unlock()
+	if !last.IsZero() && !g.gone() {
+		g.completeQueued(last, errProcessEnded)
+	}
 }
 
 // reportUnanswered is report for entries that got no outcome from a leader. Those without an error

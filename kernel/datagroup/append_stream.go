@@ -136,7 +136,7 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 		batch = append(batch, &e.msg)
 	}
 	q.sent += len(batch)
-	return &datagrouppb.AppendBatch{Appends: batch, Floor: q.base}
+	return &datagrouppb.AppendBatch{Appends: batch, Floor: q.base, Process: unsent[0].process}
 }
 
 // receive reports outcomes until the stream ends.

@@ -72,9 +72,9 @@ func (c *Client) Close() { c.cancel() }
 //
 // Appends are numbered. After a leader change or a broken stream, the leader reports the outcomes of
 // those that were applied, and the others are sent again in order. After 30 s without a leader they
-// complete with CodeUnavailable, or with CodeUnknown if a leader may have applied them. Appends
-// to a silent process wait until it answers or ends. They then count as stored, because its queues
-// were deleted.
+// complete with CodeUnavailable, or with CodeUnknown if a leader may have applied them. So do those
+// of a process that has ended, which leaders refuse. Appends to a silent process wait until it answers
+// or ends. They then count as stored, because its queues were deleted.
 //
 // A consumer joins again at each new leader. It keeps its unacked records and its role, and its
 // uncommitted acks are sent again, unless its process has ended. The records
@@ -98,6 +98,15 @@ func (c *Client) group(loc kernel.Location) *group {
 		c.groups[loc] = g
 	}
 	return g
+}
+
+// ended reports whether a process has ended. It is false for 0.
+func (c *Client) ended(process uint32) bool {
+	if process == 0 {
+		return false
+	}
+	_, _, gone := c.cfg.Router.Locate(kernel.Location{Process: kernel.ProcessID(process)})
+	return gone
 }
 
 // Direct reports whether appends to the group at loc are direct calls now, which return a refusal

@@ -52,3 +52,23 @@ func TestAppendToProcessIsResentAfterABrokenStream(t *testing.T) {
 		t.Errorf("outcome = %v, want success", err)
 	}
 }
+
+func TestAppendsOfAnEndedProcessAreNotStored(t *testing.T) {
+	c := newCluster(t)
+	n := c.nodes[0]
+	c.newQueue(group1, 1)
+	var out outcomes
+	appendValue(t, n.Group(group1), 1, &out, 0)
+	out.await(t, 1)
+
+	c.endProcess(1)
+	appendValue(t, n.Group(group1), 1, &out, 1)
+	if err := out.await(t, 2)[1].Err; kernel.CodeOf(err) != kernel.CodeUnavailable {
+		t.Errorf("outcome of the ended process's append = %v, want CodeUnavailable", err)
+	}
+	n.process.Store(4)
+	appendValue(t, n.Group(group1), 1, &out, 2)
+	if got, want := out.await(t, 3)[2], (kernel.Result{Offset: 1}); got != want {
+		t.Errorf("outcome of the next process's append = %+v, want %+v", got, want)
+	}
+}

@@ -200,7 +200,10 @@ type AppendBatch struct {
 	First uint64 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
 	// floor is the lowest number whose outcome the client lacks. If it is below first, the leader's
 	// first message has the outcomes of those from floor on that were applied; the rest never will be.
-	Floor         uint64 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
+	Floor uint64 `protobuf:"varint,4,opt,name=floor,proto3" json:"floor,omitempty"`
+	// process is the process that made the first of the appends, or 0. If it has ended, the leader applies
+	// none of them and ends the stream.
+	Process       uint32 `protobuf:"varint,5,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -259,6 +262,13 @@ func (x *AppendBatch) GetFirst() uint64 {
 func (x *AppendBatch) GetFloor() uint64 {
 	if x != nil {
 		return x.Floor
+	}
+	return 0
+}
+
+func (x *AppendBatch) GetProcess() uint32 {
+	if x != nil {
+		return x.Process
 	}
 	return 0
 }
@@ -1982,12 +1992,13 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x13AwaitRejoinsRequest\x12\x1d\n" +
 	"\n" +
 	"data_group\x18\x01 \x01(\rR\tdataGroup\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\x06R\x06leader\"\x86\x01\n" +
+	"\x06leader\x18\x02 \x01(\x06R\x06leader\"\xa0\x01\n" +
 	"\vAppendBatch\x123\n" +
 	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\x06R\x06client\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
-	"\x05floor\x18\x04 \x01(\x04R\x05floor\"\x85\x03\n" +
+	"\x05floor\x18\x04 \x01(\x04R\x05floor\x12\x18\n" +
+	"\aprocess\x18\x05 \x01(\rR\aprocess\"\x85\x03\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\rR\x04slot\x124\n" +
 	"\atargets\x18\x02 \x01(\v2\x1a.trivium.datagroup.TargetsR\atargets\x12\x16\n" +
