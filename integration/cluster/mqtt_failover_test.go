@@ -352,8 +352,10 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	p, broken, err := dialMQTT(ctx, last, "work/9/1", nil)
 	harness.Must(t, err)
 	defer leave(p)
+	// The broker holds a publish for this long before it refuses it.
+	const leaderWait = 30 * time.Second
 	publish := func(n int) error {
-		try, cancel := context.WithTimeout(ctx, recoveryTimeout)
+		try, cancel := context.WithTimeout(ctx, leaderWait+recoveryTimeout)
 		defer cancel()
 		answer, err := p.Publish(try, &paho.Publish{Topic: "work/9/1", QoS: 1, Payload: []byte(fmt.Sprint(n))})
 		if answer != nil && answer.ReasonCode == 0x97 {

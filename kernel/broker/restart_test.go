@@ -58,7 +58,10 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	p.ToExchange("", "waiting", "w")
 	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
-	m.Settle(kernel.Accept, 0, 0, 0)
+	// Settle does not wait for the disk, so a power loss could undo it.
+	if err := m.Commit(brokertest.Soon(t), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
+		t.Fatal(err)
+	}
 	kt, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 2, Retention: kernel.RetainWeek})
 	if err != nil {
 		t.Fatal(err)
