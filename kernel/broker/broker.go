@@ -218,7 +218,7 @@ func (b *Broker) startServices() {
 	})
 	b.Status = status.New(status.Config{
 		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
-		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
+		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events, Logger: b.log,
 	})
 	b.Backups = backup.NewService(backup.Config{
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,

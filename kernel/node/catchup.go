@@ -25,6 +25,7 @@ func (n *Node) catchUp() {
 		changed := n.Changed()
 		index, err := n.barrier(n.ctx, metasvc.CatalogGroup)
 		if err == nil && n.Catalog.Raft().AwaitApplied(n.ctx, index) == nil {
+			n.recordInstance()
 			close(n.caughtUp)
 			n.Notify()
 			return

@@ -96,6 +96,9 @@ type Cluster struct {
 	// Rejoin makes a member with a corrupt log or checkpoint rejoin as a new node instead
 	// of refusing to start.
 	Rejoin bool
+	// Instance identifies the pod or machine that runs the node. Unless it is empty, a node that was
+	// removed while it had another one rejoins as a new node.
+	Instance string
 	// Zone names the node's failure domain; it may be empty.
 	Zone string
 	// Defaulted and Compared are those of cluster.Config.

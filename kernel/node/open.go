@@ -22,7 +22,7 @@ import (
 // resources holds the node's resources in the order they are opened.
 type resources struct {
 	lock    io.Closer
-	rejoin  *datadir.Rejoin  // set while rejoining after corruption
+	rejoin  *datadir.Rejoin  // set while rejoining after corruption or removal
 	Cluster *cluster.Manager // nil without a cluster listener
 	WAL     *wal.WAL
 	kv      *kv.Store
@@ -176,19 +176,19 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 	return err
 }
 
-// openReplicas opens the replicas. If enabled, a cluster member that finds corruption
+// openReplicas opens the replicas. If enabled, a node that finds corruption or was removed
 // rejoins.
 func (n *Node) openReplicas(ctx context.Context) error {
 	fsys := n.fs
 	err := n.openDir(ctx, fsys)
-	if err == nil || !n.shouldRejoin(fsys, err) {
+	if err == nil || !n.shouldRejoin(fsys, err) && !n.removedEarlier(err) {
 		return err
 	}
 	if perr := datadir.PlanRejoin(fsys, n.cfg.DataDir, n.Identity, err, n.now()); perr != nil {
 		return errors.Join(err, perr)
 	}
 	if cerr := n.closeResources(); cerr != nil {
-		n.log.Warn().Err(cerr).Msg("failed to close the corrupt replicas cleanly; continuing with the rejoin")
+		n.log.Warn().Err(cerr).Msg("failed to close the former replicas cleanly; continuing with the rejoin")
 	}
 	n.resources, n.Identity = resources{}, datadir.Identity{}
 	n.replicas.Store(nil)
@@ -218,11 +218,14 @@ func (n *Node) resumeRejoin(fsys vfs.FS, dir string) error {
 	case r.Former.Raft != n.Identity.RaftID() || r.Former.Incarnation != n.Identity.Incarnation || r.Former.Cluster != n.Identity.Cluster:
 		n.log.Warn().Str("file", datadir.RejoinName).Msg("removing a rejoin file that belongs to another node")
 		return errors.Join(fsys.Remove(path.Join(dir, datadir.RejoinName)), fsys.SyncDir(dir))
+	case r.AfterRemoval():
+		n.log.Warn().Str("was", r.Former.Raft).Str("is", r.Raft).Msg("this node was removed and has a new cluster.instance; rejoining the cluster as an empty node")
 	case !n.cfg.Cluster.Rejoin:
 		return nil
+	default:
+		n.log.Warn().Str("corruption", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).Msg("local data is corrupt; rejoining the cluster as an empty node; " +
+			"local files stay untouched until the node is admitted")
 	}
-	n.log.Warn().Str("corruption", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).Msg("local data is corrupt; rejoining the cluster as an empty node; " +
-		"local files stay untouched until the node is admitted")
 	n.rejoin = r
 	n.Identity = datadir.Identity{ClusterVersion: n.Identity.ClusterVersion, Node: n.Identity.Node, Raft: r.Raft, Incarnation: r.Incarnation}
 	return nil

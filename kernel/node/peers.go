@@ -138,10 +138,15 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		f.ClusterVersion = w.Version
 	}
 	if r := n.rejoin; r != nil {
-		n.log.Warn().Str("dir", r.Aside).Msg("rejoined the cluster; the corrupt data was moved to this directory and can be deleted")
-		return r.Complete(fsys, dir, *f)
+		n.log.Warn().Str("dir", r.Aside).Msg("rejoined the cluster; the former data was moved to this directory and can be deleted")
+		err = r.Complete(fsys, dir, *f)
+	} else {
+		err = datadir.WriteIdentity(fsys, dir, *f)
 	}
-	return datadir.WriteIdentity(fsys, dir, *f)
+	if err == nil {
+		n.recordInstance()
+	}
+	return err
 }
 
 // Refused returns the reason the cluster rejected this node, or nil. Restarting does not

@@ -53,6 +53,12 @@ func Final(err error) bool {
 	return expelled(r) || r.Code == transport.CodeCluster || r.Code == transport.CodeCertificate
 }
 
+// Removed reports whether err rejects this node because it was removed from the cluster.
+func Removed(err error) bool {
+	r, ok := errors.AsType[*Refusal](err)
+	return ok && r.Code == transport.CodeRemoved
+}
+
 // expelled reports whether a refusal rejects the node's data directory or its program.
 func expelled(r *Refusal) bool {
 	switch r.Code {

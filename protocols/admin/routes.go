@@ -27,6 +27,8 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"tiered-storage", roleNodeMonitoring, methods{onGet: getTieredStorage}},
 	{"tiered-storage/accept-loss", roleNodeAdministrator, methods{onPost: acceptLoss}},
 	{"tiered-storage/relocate", roleNodeAdministrator, methods{onPost: relocateObjects}},
+	{"log-level", roleNodeAdministrator, methods{onGet: getLogLevel, onPut: putLogLevel}},
+	{"log-level/{node}", roleNodeAdministrator, methods{onGet: getLogLevel, onPut: putLogLevel}},
 	{"cluster/version", roleNodeMonitoring, methods{onGet: getClusterVersion}},
 	{"cluster/finalize", roleNodeAdministrator, methods{onPost: clusterFinalize}},
 	{"cluster/checksums", roleNodeAdministrator, methods{onGet: inCluster(clusterChecksums)}},

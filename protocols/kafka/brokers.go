@@ -7,7 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // Broker describes a cluster node for Metadata responses.
@@ -20,6 +19,8 @@ type Broker struct {
 	// Plain and Secure are the HOST:PORT for clients without and with TLS, or empty if
 	// unknown.
 	Plain, Secure string
+	// External is the same for the clients of Server.ServeExternal.
+	External string
 	// Down is set if the node is unreachable, and Lagging if it is far behind the leader.
 	// Such a node is a replica, but not in the ISR.
 	Down, Lagging bool
@@ -55,16 +56,12 @@ func (c *conn) brokers() []advertisedBroker {
 func (c *conn) knownBrokers() []advertisedBroker {
 	here := c.srv.cfg.NodeID
 	all := c.srv.cfg.Brokers()
-	host, port := c.srv.advertised(c.net)
+	host, port := c.advertised()
 	out := make([]advertisedBroker, 0, len(all)+1)
 	known := false
 	for _, b := range all {
 		r := advertisedBroker{id: b.ID, node: b.Node, rack: b.Rack, down: b.Down}
-		text := b.Plain
-		if listener.Secure(c.net) {
-			text = b.Secure
-		}
-		switch at, err := parseAdvertise(text); {
+		switch at, err := parseAdvertise(forListener(c, b.Plain, b.Secure, b.External)); {
 		case b.ID == here:
 			r.endpoint = endpoint{host, port}
 		case err == nil && at.host != "":

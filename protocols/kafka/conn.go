@@ -47,6 +47,7 @@ var errStopping = errors.New("kafka: server is stopping")
 type conn struct {
 	srv           *Server
 	net           net.Conn // nil for a forwarded request
+	external      bool     // accepted by ServeExternal
 	host          string   // see remoteHost
 	log           zerolog.Logger
 	ctx           context.Context // done when the connection ends; for all goroutines
@@ -76,14 +77,17 @@ type conn struct {
 	shareSessions map[shareSessionKey]*shareSession
 }
 
-// serve handles one connection until it is closed.
-func (s *Server) serve(nc net.Conn) {
+// serve handles one connection of Serve.
+func (s *Server) serve(nc net.Conn) { s.serveConn(nc, false) }
+
+// serveConn handles one connection until it is closed.
+func (s *Server) serveConn(nc net.Conn, external bool) {
 	ctx, end := context.WithCancelCause(s.ctx)
 	defer end(nil)
 	drain, finish := context.WithCancel(s.drain)
 	defer finish()
 	c := &conn{
-		srv: s, net: nc, ctx: ctx, end: end, drain: drain, finish: finish, pending: make(chan *reply, maxPending),
+		srv: s, net: nc, external: external, ctx: ctx, end: end, drain: drain, finish: finish, pending: make(chan *reply, maxPending),
 		log: s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(), started: time.Now(), host: remoteHost(nc),
 	}
 	c.produce.init(c)

@@ -47,6 +47,8 @@ type Config struct {
 	Advertise string
 	// AdvertiseTLS is the same for clients that connect with TLS.
 	AdvertiseTLS string
+	// AdvertiseExternal is the same for the clients of ServeExternal, with or without TLS.
+	AdvertiseExternal string
 	// OAuthBearer offers the SASL mechanism OAUTHBEARER.
 	OAuthBearer bool
 	// LoginTimeout limits the total time from accept to login; 0 is 30 s.
@@ -112,6 +114,7 @@ type Server struct {
 	auto            broker.Settings // topic auto-creation
 	plain           endpoint        // advertised; empty = the address each client connected to
 	secure          endpoint        // the same for clients with TLS
+	external        endpoint        // the same for the clients of ServeExternal
 	groups          *coordinator.Coordinator
 	shareMembers    shareMembers
 	regexes         regexCache
@@ -159,6 +162,9 @@ func newServer(n node, cfg Config) (*Server, error) {
 	if s.secure, err = parseAdvertise(cfg.AdvertiseTLS); err != nil {
 		return nil, err
 	}
+	if s.external, err = parseAdvertise(cfg.AdvertiseExternal); err != nil {
+		return nil, err
+	}
 	s.clientLog = cfg.Log.Sample(&zerolog.BurstSampler{Burst: maxClientLogsPerMinute, Period: time.Minute})
 	s.requests = &account.Pool{Limit: int(cfg.RequestMemory)}
 	s.memory = semaphore.NewWeighted(2 * cfg.RequestMemory) // one tenant cannot take it all
@@ -204,8 +210,16 @@ func (s *Server) groupSize(tenant, name string) int {
 
 // Serve accepts connections from l. It returns nil after Shutdown, and the accept
 // error otherwise. It may be called for several listeners.
-func (s *Server) Serve(l net.Listener) error {
-	if err := s.conns.Serve(l, s.serve); err != nil {
+func (s *Server) Serve(l net.Listener) error { return s.accept(l, s.serve) }
+
+// ServeExternal is Serve for clients in another network, which are given the external addresses of
+// all nodes. It corresponds to a second entry in Kafka's advertised.listeners.
+func (s *Server) ServeExternal(l net.Listener) error {
+	return s.accept(l, func(nc net.Conn) { s.serveConn(nc, true) })
+}
+
+func (s *Server) accept(l net.Listener, serve func(net.Conn)) error {
+	if err := s.conns.Serve(l, serve); err != nil {
 		return fmt.Errorf("kafka listener %s: %w", l.Addr(), err)
 	}
 	return nil
@@ -227,12 +241,21 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// advertised returns the address that the client of nc should connect to.
-func (s *Server) advertised(nc net.Conn) (host string, port int32) {
-	e := s.plain
-	if listener.Secure(nc) {
-		e = s.secure
+// forListener returns the one of three values that belongs to the connection's listener.
+func forListener[T any](c *conn, plain, secure, external T) T {
+	switch {
+	case c.external:
+		return external
+	case listener.Secure(c.net):
+		return secure
 	}
+	return plain
+}
+
+// advertised returns the address at which the client should connect to this node.
+func (c *conn) advertised() (host string, port int32) {
+	nc := c.net
+	e := forListener(c, c.srv.plain, c.srv.secure, c.srv.external)
 	if e.host != "" {
 		return e.host, e.port
 	}

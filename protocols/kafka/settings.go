@@ -134,7 +134,7 @@ func retentionText(r kernel.Retention) string {
 // brokerSettings returns the settings of this broker.
 func brokerSettings(c *conn) []setting {
 	cfg := &c.srv.cfg
-	host, port := c.srv.advertised(c.net)
+	host, port := c.advertised()
 	out := []setting{
 		{name: "advertised.listeners", value: fmt.Sprintf("PLAINTEXT://%s:%d", host, port), kind: text},
 		{name: "auto.create.topics.enable", value: strconv.FormatBool(c.srv.auto.AutoCreateTopics), kind: boolean},

@@ -36,16 +36,23 @@ func (a *app) client(ctx context.Context) (*client, error) {
 		return nil, err
 	}
 	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/") + "/api/", user: a.user, password: a.password, token: a.token}
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	if a.caFile != "" {
-		config, err := clientTLS(a.caFile)
-		if err != nil {
-			return nil, err
-		}
-		transport.TLSClientConfig = config
+	transport, err := newTransport(a.local, a.host, a.caFile)
+	if err != nil {
+		return nil, err
 	}
 	c.http = &http.Client{Transport: transport, Timeout: requestTimeout}
 	return c, nil
+}
+
+// newTransport returns a transport to host that trusts the certificates in caFile. If that is empty,
+// it trusts the system's CAs and the local node's certificate.
+func newTransport(local localNode, host, caFile string) (_ *http.Transport, err error) {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.TLSClientConfig = local.clientTLS(host)
+	if caFile != "" {
+		transport.TLSClientConfig, err = clientTLS(caFile)
+	}
+	return transport, err
 }
 
 // clientTLS returns a TLS configuration that trusts the certificates in caFile, or the

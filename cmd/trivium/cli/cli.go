@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
 // Environment variables that provide defaults for the common flags.
@@ -48,6 +50,10 @@ type app struct {
 	token, tenant, format       string
 	in                          io.Reader
 	out                         io.Writer
+
+	// Set by resolveFlags.
+	local localNode
+	host  string // of url
 }
 
 // Commands returns the commands, reading secrets from in and writing to out.
@@ -58,7 +64,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
 		a.roleCommand(), a.identityCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.mqttPermissionCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
-		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(),
+		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
 	}
 	for _, cmd := range list {
 		a.flags(cmd)
@@ -69,8 +75,8 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 // flags adds the flags common to all API commands.
 func (a *app) flags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&a.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+" or "+defaultURL+")")
-	f.StringVar(&a.user, "user", "", "user `name` (default $"+envUser+" or "+defaultUser+")")
+	f.StringVar(&a.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+", the local node's, or "+defaultURL+")")
+	f.StringVar(&a.user, "user", "", "user `name` (default $"+envUser+", the local node's admin.user, or "+defaultUser+")")
 	f.StringVar(&a.password, "password", "", "password (default $"+envPassword+" or guest)")
 	f.StringVar(&a.token, "token", "", tokenUsage)
 	f.StringVar(&a.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
@@ -86,6 +92,17 @@ func chooseToken(token, user, password string) string {
 		return token
 	}
 	return firstOf(token, os.Getenv(envToken))
+}
+
+// chooseLogin completes the values of --user and --password from the environment, and then from the
+// local node's administrator.
+func chooseLogin(user, password string, local localNode, host string) (string, string) {
+	user = firstOf(user, os.Getenv(envUser))
+	password = firstOf(password, os.Getenv(envPassword))
+	if admin, secret := local.administrator(host); password == "" && (user == "" || user == admin) {
+		return admin, secret
+	}
+	return user, password
 }
 
 // noun returns a command that only groups subcommands.
@@ -196,13 +213,8 @@ func firstOf(values ...string) string {
 
 // resolveFlags fills unset flags from the environment and validates them.
 func (a *app) resolveFlags() error {
-	a.url = firstOf(a.url, os.Getenv(envURL), defaultURL)
-	a.token = chooseToken(a.token, a.user, a.password)
-	a.user = firstOf(a.user, os.Getenv(envUser), defaultUser)
-	a.password = firstOf(a.password, os.Getenv(envPassword))
-	if a.user == defaultUser && a.password == "" {
-		a.password = defaultUser // the default password of guest
-	}
+	a.local = loadLocalNode(&config.Flags{})
+	a.url = firstOf(a.url, os.Getenv(envURL), a.local.url(), defaultURL)
 	switch a.format {
 	case "table", "json", "yaml":
 	default:
@@ -214,6 +226,13 @@ func (a *app) resolveFlags() error {
 	}
 	if u.User != nil {
 		return UsageError{errors.New("--url must not contain credentials; use --user or " + envUser)}
+	}
+	a.host = u.Hostname()
+	a.token = chooseToken(a.token, a.user, a.password)
+	a.user, a.password = chooseLogin(a.user, a.password, a.local, a.host)
+	a.user = firstOf(a.user, defaultUser)
+	if a.user == defaultUser && a.password == "" {
+		a.password = defaultUser // the default password of guest
 	}
 	return nil
 }

@@ -261,3 +261,23 @@ func TestNotFoundErrorNamesResource(t *testing.T) {
 		}
 	}
 }
+
+func TestLocalAdministratorIsSentOnlyToTheLocalNode(t *testing.T) {
+	t.Setenv("TRIVIUM_ADMIN_USER", "admin")
+	t.Setenv("TRIVIUM_ADMIN_PASSWORD", "secret")
+	t.Setenv("TRIVIUM_HTTP_LISTEN", "10.0.0.1:15672")
+	for _, c := range []struct{ url, user, want string }{
+		{"", "", "admin:secret"},
+		{"http://localhost:1", "", "admin:secret"},
+		{"http://[::1]:1", "admin", "admin:secret"},
+		{"http://localhost:1", "other", "other:"},
+		{"http://10.0.0.2:15672", "", "guest:guest"},
+		{"http://example.com", "admin", "admin:"},
+	} {
+		a := &app{url: c.url, user: c.user, format: "table"}
+		err := a.resolveFlags()
+		if got := a.user + ":" + a.password; err != nil || got != c.want {
+			t.Errorf("--url %q --user %q: got login %s, %v; want %s", c.url, c.user, got, err, c.want)
+		}
+	}
+}

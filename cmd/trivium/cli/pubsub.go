@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"strings"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/cmd/trivium/pubsub"
 )
 
@@ -66,16 +68,22 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 		return usage("--qos must be 0, 1 or 2")
 	}
 	s.Address = firstOf(s.Address, address)
-	s.User = firstOf(s.User, os.Getenv(envUser))
-	s.Password = firstOf(s.Password, os.Getenv(envPassword))
+	local := loadLocalNode(&config.Flags{})
+	host, _, _ := net.SplitHostPort(s.Address) // the dial reports an invalid address
+	s.User, s.Password = chooseLogin(s.User, s.Password, local, host)
 	if s.User == "" && s.Tenant != "" {
 		s.User = defaultUser // an anonymous client cannot select a tenant
 	}
 	if s.User == defaultUser && s.Password == "" {
 		s.Password = defaultUser
 	}
-	if s.secure {
+	switch {
+	case s.caFile != "":
 		s.TLS, err = clientTLS(s.caFile)
+	case s.secure && isLoopback(host): // Kafka clients go on to other hosts, whose names must be checked
+		s.TLS = local.clientTLS(host)
+	case s.secure:
+		s.TLS, err = clientTLS("")
 	}
 	return err
 }

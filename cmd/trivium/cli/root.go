@@ -3,8 +3,10 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -21,10 +23,21 @@ const (
 // Run executes the process's command line and returns its exit code.
 func Run() int {
 	if err := root().Execute(); err != nil {
-		fmt.Fprintln(os.Stderr, "trivium: "+err.Error())
+		fmt.Fprintln(os.Stderr, "trivium: "+describe(err))
 		return exitCode(err)
 	}
 	return 0
+}
+
+// describe returns the message of a command's error. If the system denied access, it adds the IDs of
+// the process, which in a container are seldom those of a mounted file's owner.
+func describe(err error) string {
+	text := err.Error()
+	// The problems of a configuration keep only the text of their causes.
+	if errors.Is(err, fs.ErrPermission) || exitCode(err) == exitUsage && strings.Contains(text, syscall.EACCES.Error()) {
+		text += fmt.Sprintf("; this process runs with user ID %d and group ID %d, which need access", os.Geteuid(), os.Getegid())
+	}
+	return text
 }
 
 func exitCode(err error) int {
@@ -51,7 +64,7 @@ func root() *cobra.Command {
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError{err} })
-	cmd.AddCommand(serveCommand(), pubCommand(), subCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
+	cmd.AddCommand(serveCommand(), healthCommand(), pubCommand(), subCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
 	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
 	return cmd
 }

@@ -113,6 +113,9 @@ type Socket struct {
 	ClientAuth string
 }
 
+// KafkaExternal is the Socket.Name of kafka.external_listen.
+const KafkaExternal = "kafka/external"
+
 // Sockets returns all listeners, including those that are off.
 func (c *Config) Sockets() []Socket {
 	all := []Socket{
@@ -124,6 +127,7 @@ func (c *Config) Sockets() []Socket {
 		{"mqtt.wss_listen", "mqtt", "https/web-mqtt", c.MQTT.WSSListen, true, true, c.MQTT.ProxyProtocol, c.MQTT.ClientAuth},
 		{"kafka.listen", "kafka", "kafka", c.Kafka.Listen, false, false, c.Kafka.ProxyProtocol, c.Kafka.ClientAuth},
 		{"kafka.tls_listen", "kafka", "kafka/ssl", c.Kafka.TLSListen, true, false, c.Kafka.ProxyProtocol, c.Kafka.ClientAuth},
+		{"kafka.external_listen", "kafka", KafkaExternal, c.Kafka.ExternalListen, c.Kafka.ExternalTLS, false, c.Kafka.ProxyProtocol, c.Kafka.ClientAuth},
 		{"http.listen", "http", "http", c.HTTP.Listen, false, false, c.HTTP.ProxyProtocol, c.HTTP.ClientAuth},
 		{"http.tls_listen", "http", "https", c.HTTP.TLSListen, true, false, c.HTTP.ProxyProtocol, c.HTTP.ClientAuth},
 		{"cluster.listen", "cluster", "clustering", c.Cluster.Listen, false, false, "off", listener.ClientAuthOff},

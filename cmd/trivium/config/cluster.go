@@ -21,6 +21,7 @@ type Cluster struct {
 	Cert      string        `key:"cert" about:"PEM ''file'' with this node's cluster certificate, issued for the name trivium-node-ID"`
 	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
 	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
+	Instance  string        `key:"instance" about:"''ID'' of the pod or machine that runs the node; a removed node that starts with a new one moves its data aside and joins again; empty keeps it out"`
 	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one; cluster-wide"`
 
 	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"16" about:"number of Raft groups that store messages; 0 means one per node, up to 16; groups are added but never removed; cluster-wide"`

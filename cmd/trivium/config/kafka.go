@@ -17,6 +17,10 @@ type Kafka struct {
 	MaxConnections int     `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open Kafka connections; 0 = only connections.max applies"`
 	MaxBatch       Bytes   `key:"max_batch" default:"1048588" min:"1KiB" max:"16MiB" about:"maximum size of a Kafka record batch"`
 
+	ExternalListen    Address `key:"external_listen" default:"off" about:"listen address (''host:port'' or off) for Kafka clients outside the container network, usually port 19092"`
+	ExternalAdvertise string  `key:"external_advertise" about:"''host:port'' advertised to the clients of kafka.external_listen"`
+	ExternalTLS       bool    `key:"external_tls" default:"false" about:"whether kafka.external_listen uses TLS"`
+
 	OffsetsRetention time.Duration `key:"offsets_retention" default:"168h" min:"1s" about:"time after which a consumer group without members or commits loses its offsets"`
 
 	MaxTransactionTimeout time.Duration `key:"max_transaction_timeout" default:"15m" min:"1s" about:"longest transaction timeout that a Kafka producer may ask for; an open transaction delays the queues that it has written to"`
@@ -26,6 +30,10 @@ type Kafka struct {
 func (k *Kafka) check(p *problems) {
 	checkAdvertised(p, "kafka.advertise", k.Advertise)
 	checkAdvertised(p, "kafka.tls_advertise", k.TLSAdvertise)
+	checkAdvertised(p, "kafka.external_advertise", k.ExternalAdvertise)
+	if k.ExternalListen.Off() != (k.ExternalAdvertise == "") {
+		p.add("kafka.external_listen", "kafka.external_listen and kafka.external_advertise must be set together")
+	}
 }
 
 // checkAdvertised requires an address that clients can dial, which excludes wildcards.

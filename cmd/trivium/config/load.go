@@ -7,6 +7,7 @@ import (
 	"os"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -24,6 +25,8 @@ type Loaded struct {
 	Config   Config
 	Settings []*Setting
 	byName   map[string]*Setting
+	flags    *Flags
+	environ  []string
 }
 
 func newLoaded() *Loaded {
@@ -105,6 +108,8 @@ func (v *flagValue) Type() string {
 // and validates the result. A non-nil error has type Problems.
 func Load(f *Flags, environ []string) (*Loaded, error) {
 	l := newLoaded()
+	l.flags = f
+	l.environ = environ
 	p := &problems{loaded: l}
 	if file := f.path(environ); file != "" {
 		l.loadFile(file, p)
@@ -119,6 +124,21 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 	l.defaultClusterListen()
 	l.Config.check(p)
 	return l, p.err()
+}
+
+// Reload calls Load with the same arguments, which reads the file again. It does not change l.
+func (l *Loaded) Reload() (*Loaded, error) { return Load(l.flags, l.environ) }
+
+// Differences returns the sorted names of the settings that differ in other, or that only one has.
+func (l *Loaded) Differences(other *Loaded) (names []string) {
+	for _, s := range slices.Concat(l.Settings, other.Settings) {
+		a, b := l.byName[s.Name], other.byName[s.Name]
+		if a == nil || b == nil || format(a.field) != format(b.field) {
+			names = append(names, s.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func (l *Loaded) loadFile(path string, p *problems) {

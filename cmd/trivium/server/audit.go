@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/node/loglevel"
 )
 
 // auditCloseTimeout is how long a stopping node waits for the audit log's output.
@@ -34,7 +35,7 @@ func openAuditLog(c *config.Config, log zerolog.Logger) (*auditLog, error) {
 	var output io.Writer
 	switch c.Audit.Output {
 	case config.AuditToLog:
-		output = auditToLog{log.Level(zerolog.InfoLevel)}
+		output = auditToLog{log}
 	case config.AuditToStdout:
 		signal.Ignore(syscall.SIGPIPE) // the node must outlive the reader
 		output = os.Stdout
@@ -102,6 +103,6 @@ func (w auditToLog) Write(line []byte) (int, error) {
 		return 0, err
 	}
 	delete(fields, "time")
-	w.log.Info().Fields(fields).Msg("audit")
+	loglevel.Always(w.log).Fields(fields).Msg("audit")
 	return len(line), nil
 }

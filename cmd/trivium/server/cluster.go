@@ -15,7 +15,7 @@ func (n *process) cluster(loaded *config.Loaded) node.Cluster {
 	c := &n.config.Cluster
 	return node.Cluster{
 		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.advertisedListeners(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto", MultiNode: loaded.MultiNode(), Zone: n.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
+		Rejoin: c.Rejoin == "auto", Instance: c.Instance, MultiNode: loaded.MultiNode(), Zone: n.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
 		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, NodeTimeout: c.NodeTimeout,
 	}
 }
@@ -37,7 +37,8 @@ func (n *process) advertisedListeners() map[string]string {
 		}
 		out[f.Name] = net.JoinHostPort(host, port)
 	}
-	for name, address := range map[string]string{"kafka": n.config.Kafka.Advertise, "kafka/ssl": n.config.Kafka.TLSAdvertise} {
+	k := &n.config.Kafka
+	for name, address := range map[string]string{"kafka": k.Advertise, "kafka/ssl": k.TLSAdvertise, config.KafkaExternal: k.ExternalAdvertise} {
 		if _, on := out[name]; on && address != "" {
 			out[name] = address
 		}
@@ -55,7 +56,7 @@ func (n *process) brokers() []kafka.Broker {
 		}
 		out = append(out, kafka.Broker{
 			ID: int32(id), Node: m.Raft, Rack: m.Zone, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"], Down: !m.Reachable, Lagging: m.Behind,
-			Observer: !m.Voter,
+			External: m.Listeners[config.KafkaExternal], Observer: !m.Voter,
 		})
 	}
 	return out

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,7 +19,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
@@ -53,6 +54,7 @@ type process struct {
 	keyFiles  []*keysReloader
 	registry  *prometheus.Registry
 	http      *admin.Server
+	kafka     *kafka.Server
 	servers   map[string]protocolServer // by protocol
 	started   atomic.Bool               // clients are accepted
 	importing atomic.Bool               // definitions.file is being loaded
@@ -81,7 +83,9 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	if n.audit, err = openAuditLog(c, log); err != nil {
 		return n, ConfigError{err}
 	}
-	if err := n.bind(); err != nil {
+	if err := n.bind(); addressMissing(err) {
+		return n, err
+	} else if err != nil {
 		return n, ConfigError{err}
 	}
 	bucket, err := c.ObjectStore.Open()
@@ -320,26 +324,12 @@ func (n *process) fail(err error) {
 
 func (n *process) certReloader() certReloader { return certReloader{n.binder.certificates, n.log} }
 
-// reload reopens the audit file and reloads the TLS certificates, revocation lists and keys of issuers.
-func (n *process) reload() {
-	n.audit.reopen()
-	if n.clientCAs != nil {
-		n.clientCAs.requestReload()
-	}
-	for _, r := range n.keyFiles {
-		kernel.Signal(r.hangup)
-	}
-	switch {
-	case n.binder.certificates != nil:
-		n.certReloader().reload()
-	case n.audit.file == nil && len(n.keyFiles) == 0:
-		n.log.Info().Msg("nothing to reload: no listener uses TLS")
-	}
-}
-
 // Classify wraps errors that the operator must fix in a ConfigError.
 func Classify(err error) error {
-	for _, target := range []error{datadir.ErrLocked, version.ErrUnsupported, datadir.ErrIdentity, datadir.ErrCluster, backup.ErrNotEmpty, datadir.ErrSingleNode} {
+	if addressMissing(err) {
+		return err
+	}
+	for _, target := range []error{datadir.ErrLocked, version.ErrUnsupported, datadir.ErrIdentity, datadir.ErrCluster, backup.ErrNotEmpty, datadir.ErrSingleNode, fs.ErrPermission} {
 		if errors.Is(err, target) {
 			return ConfigError{err}
 		}
@@ -348,6 +338,13 @@ func Classify(err error) error {
 		return ConfigError{err}
 	}
 	return err
+}
+
+// addressMissing reports whether a listen address does not exist or resolve. That may pass, because at
+// boot the network can be configured after the node has started.
+func addressMissing(err error) bool {
+	_, unresolved := errors.AsType[*net.DNSError](err)
+	return unresolved || errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
 // newHTTP creates the node's HTTP server.

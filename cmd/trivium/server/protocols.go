@@ -15,13 +15,12 @@ import (
 )
 
 // openServers creates the protocol servers.
-func (n *process) openServers() error {
+func (n *process) openServers() (err error) {
 	logger := func(protocol string) zerolog.Logger { return n.log.With().Str("listener", protocol).Logger() }
-	kafkaServer, err := n.openKafka(logger("kafka"))
-	if err != nil {
+	if n.kafka, err = n.openKafka(logger("kafka")); err != nil {
 		return err
 	}
-	n.servers = map[string]protocolServer{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": kafkaServer}
+	n.servers = map[string]protocolServer{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": n.kafka}
 	return nil
 }
 
@@ -54,7 +53,7 @@ func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 	c := n.config
 	return kafka.NewServer(n.broker, kafka.Config{
 		NodeID: int32(c.Node.ID), Rack: c.Node.Zone, Node: n.broker.Node.ID(), ClusterID: n.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
-		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise,
+		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise, AdvertiseExternal: c.Kafka.ExternalAdvertise,
 		Brokers: n.brokers, Leader: n.broker.Node.Leader, Replicas: n.replicasOf, Settings: c.Settings(),
 		OAuthBearer:   len(n.issuers) > 0,
 		Revision:      func() uint64 { return n.broker.View.State().Revision() },
@@ -116,6 +115,9 @@ func (n *process) shutdownServers(ctx context.Context) (wait func()) {
 func (n *process) accept(f *boundListener) error {
 	if f.Protocol == "http" {
 		return n.http.Serve(f.l)
+	}
+	if f.Name == config.KafkaExternal {
+		return n.kafka.ServeExternal(f.l)
 	}
 	return n.servers[f.Protocol].Serve(f.l)
 }

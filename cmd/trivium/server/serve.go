@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
@@ -30,8 +31,8 @@ func (e ConfigError) Unwrap() error { return e.Err }
 // the default node.drain_timeout, the process ends before Kubernetes or systemd kills it.
 const storageStopTimeout = 30 * time.Second
 
-// Run runs a node until it receives SIGINT or SIGTERM, or fails. SIGHUP reloads the TLS
-// certificates and the keys of issuers, and reopens the audit file.
+// Run runs a node until it receives SIGINT or SIGTERM, or fails. SIGHUP applies log.level again,
+// reloads the TLS certificates and the keys of issuers, and reopens the audit file.
 func Run(loaded *config.Loaded) error {
 	c := &loaded.Config
 	signals, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -51,6 +52,7 @@ func Run(loaded *config.Loaded) error {
 		return err
 	}
 	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", c.Node.Data).Int64("memory_limit", memory).Any("listeners", n.addresses()).Msg("Server startup complete")
+	notifySystemd(daemon.SdNotifyReady, log)
 	go trimWhenIdle(signals)
 	var failure error
 	for running := true; running; {
@@ -66,10 +68,12 @@ func Run(loaded *config.Loaded) error {
 			log.Error().Err(failure).Msg("stopping after a failure")
 			running = false
 		case <-hangups:
-			n.reload()
+			n.reloadSettings(loaded)
+			n.reloadFiles()
 		}
 	}
 	stop() // after a failure, the first signal kills the process
+	notifySystemd(daemon.SdNotifyStopping, log)
 	if err := errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, n.close, log)); err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))
 		if n.broker.Node.Refused() != nil {
@@ -79,6 +83,13 @@ func Run(loaded *config.Loaded) error {
 	}
 	log.Info().Msg("stopped")
 	return nil
+}
+
+// notifySystemd reports a state to the service manager, if NOTIFY_SOCKET names one; see sd_notify(3).
+func notifySystemd(state string, log zerolog.Logger) {
+	if _, err := daemon.SdNotify(false, state); err != nil {
+		log.Warn().Err(err).Str("state", state).Msg("failed to notify systemd; it shows an earlier state of the service")
+	}
 }
 
 // closeWithin returns the result of stop, or an error once limit has passed. The process must then

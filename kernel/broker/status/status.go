@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -72,6 +73,7 @@ type Config struct {
 	Traffic     *kernel.Traffic
 	Clients     Clients
 	Events      *clientevent.Log
+	Logger      zerolog.Logger
 }
 
 // Service answers queries about the cluster. It is also the prometheus.Collector of this node's

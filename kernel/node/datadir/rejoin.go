@@ -20,6 +20,8 @@ const (
 	RejoinName = "rejoin.json"
 	// AsidePrefix starts the names of directories that hold corrupt data.
 	AsidePrefix = "corrupt-"
+	// RemovedPrefix starts the names of directories that hold the data of a removed node.
+	RemovedPrefix = "removed-"
 	// maxRejoin bounds the file in bytes.
 	maxRejoin = 64 << 10
 	// maxFound bounds the corruption description in bytes.
@@ -30,7 +32,7 @@ const (
 // set aside by the first.
 var ErrRejoined = errors.New("the node already rejoined once after corruption, and the corrupt data is still present")
 
-// Rejoin is the plan by which a member with a corrupt log or checkpoint returns as an
+// Rejoin is the plan by which a removed node, or a member with a corrupt log or checkpoint, returns as an
 // empty node with the same node ID. No data is touched until the cluster has admitted
 // the new identity and removed the old one. The plan is persisted first, so that a
 // restart reuses the identity.
@@ -38,24 +40,28 @@ type Rejoin struct {
 	Raft        string         `json:"raft"`        // new Raft ID
 	Incarnation string         `json:"incarnation"` // new incarnation
 	Former      cluster.Former `json:"former"`      // previous identity
-	Aside       string         `json:"aside"`       // directory for the corrupt data
-	Found       string         `json:"found"`       // description of the corruption
+	Aside       string         `json:"aside"`       // directory for the former data
+	Found       string         `json:"found"`       // description of the cause
 }
 
-// PlanRejoin persists the decision to rejoin.
+// PlanRejoin persists the decision to rejoin. found is the corruption, or the refusal of a removed node.
 func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Time) error {
 	names, err := fsys.List(dir)
 	if err != nil {
 		return err
 	}
+	prefix := AsidePrefix
+	if cluster.Removed(found) {
+		prefix = RemovedPrefix
+	}
 	for _, name := range names {
-		if strings.HasPrefix(name, AsidePrefix) {
+		if prefix == AsidePrefix && strings.HasPrefix(name, AsidePrefix) {
 			return fmt.Errorf("%w: check the disk, remove %s and restart", ErrRejoined, path.Join(dir, name))
 		}
 	}
 	text := found.Error()
 	r := Rejoin{
-		Incarnation: cluster.NewIncarnation(), Found: text[:min(len(text), maxFound)], Aside: fmt.Sprintf("%s%d", AsidePrefix, now.Unix()),
+		Incarnation: cluster.NewIncarnation(), Found: text[:min(len(text), maxFound)], Aside: fmt.Sprintf("%s%d", prefix, now.Unix()),
 		Former: cluster.Former{Raft: was.RaftID(), Incarnation: was.Incarnation, Cluster: was.Cluster},
 	}
 	r.Raft = cluster.RaftName(was.Node, r.Incarnation)
@@ -85,11 +91,14 @@ func ReadRejoin(fsys vfs.FS, dir string) (*Rejoin, error) {
 	if err := json.Unmarshal(data, r); err != nil {
 		return nil, fmt.Errorf("%s: %w", RejoinName, err)
 	}
-	if !strings.HasPrefix(r.Aside, AsidePrefix) || strings.ContainsAny(r.Aside, `/\`) {
+	if !strings.HasPrefix(r.Aside, AsidePrefix) && !r.AfterRemoval() || strings.ContainsAny(r.Aside, `/\`) {
 		return nil, fmt.Errorf("%s: invalid directory %q for corrupt data", RejoinName, r.Aside)
 	}
 	return r, nil
 }
+
+// AfterRemoval reports whether the node rejoins because it was removed.
+func (r *Rejoin) AfterRemoval() bool { return strings.HasPrefix(r.Aside, RemovedPrefix) }
 
 // Previous returns the node's previous identity, or nil if r is nil.
 func (r *Rejoin) Previous() *cluster.Former {

@@ -2102,6 +2102,110 @@ func (x *ClientEvent) GetCount() int32 {
 	return 0
 }
 
+type LogLevelRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Level         string                 `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"` // the new level; empty changes nothing
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`   // the node.id setting of the node to change; empty is any
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogLevelRequest) Reset() {
+	*x = LogLevelRequest{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogLevelRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogLevelRequest) ProtoMessage() {}
+
+func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
+func (*LogLevelRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *LogLevelRequest) GetLevel() string {
+	if x != nil {
+		return x.Level
+	}
+	return ""
+}
+
+func (x *LogLevelRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+type NodeLogLevel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the node.id setting
+	Level         string                 `protobuf:"bytes,2,opt,name=level,proto3" json:"level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeLogLevel) Reset() {
+	*x = NodeLogLevel{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeLogLevel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeLogLevel) ProtoMessage() {}
+
+func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
+func (*NodeLogLevel) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *NodeLogLevel) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *NodeLogLevel) GetLevel() string {
+	if x != nil {
+		return x.Level
+	}
+	return ""
+}
+
 type CloseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2112,7 +2216,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2228,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2241,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -2165,7 +2269,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2177,7 +2281,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2190,7 +2294,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -2226,7 +2330,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2238,7 +2342,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2251,7 +2355,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -2285,7 +2389,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2401,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2414,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -2331,7 +2435,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2447,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2460,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -2393,7 +2497,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2509,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2522,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -2448,7 +2552,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2564,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2577,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -2518,7 +2622,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2530,7 +2634,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2543,7 +2647,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Traffic) GetNode() string {
@@ -2590,7 +2694,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2706,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2719,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -2692,7 +2796,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2808,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2821,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -2842,7 +2946,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2958,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2971,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -3065,7 +3169,13 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x04kind\x18\b \x01(\tR\x04kind\x12\x16\n" +
 	"\x06reason\x18\t \x01(\fR\x06reason\x12\x14\n" +
 	"\x05count\x18\n" +
-	" \x01(\x05R\x05count\"6\n" +
+	" \x01(\x05R\x05count\";\n" +
+	"\x0fLogLevelRequest\x12\x14\n" +
+	"\x05level\x18\x01 \x01(\tR\x05level\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"8\n" +
+	"\fNodeLogLevel\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05level\x18\x02 \x01(\tR\x05level\"6\n" +
 	"\fCloseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\"_\n" +
@@ -3144,7 +3254,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\vShareGroups\x12\".trivium.status.ShareGroupsRequest\x1a\x1e.trivium.status.ShareGroupList\x12B\n" +
 	"\x06Topics\x12\x1d.trivium.status.TopicsRequest\x1a\x19.trivium.status.TopicList\x12F\n" +
 	"\aBacklog\x12\x1e.trivium.status.BacklogRequest\x1a\x1b.trivium.status.BacklogSize\x12A\n" +
-	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList2\xd6\x04\n" +
+	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList2\xa1\x05\n" +
 	"\aProcess\x12Q\n" +
 	"\vConnections\x12\".trivium.status.ConnectionsRequest\x1a\x1e.trivium.status.ConnectionList\x12F\n" +
 	"\x0fCloseConnection\x12\x1c.trivium.status.CloseRequest\x1a\x15.trivium.kernel.Empty\x12B\n" +
@@ -3152,7 +3262,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tExchanges\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.status.ExchangeList\x12C\n" +
 	"\x06Totals\x12\x1d.trivium.status.TotalsRequest\x1a\x1a.trivium.status.NodeTotals\x12:\n" +
 	"\x04Node\x12\x15.trivium.kernel.Empty\x1a\x1b.trivium.status.NodeFigures\x12T\n" +
-	"\fClientEvents\x12#.trivium.status.ClientEventsRequest\x1a\x1f.trivium.status.ClientEventList\x12S\n" +
+	"\fClientEvents\x12#.trivium.status.ClientEventsRequest\x1a\x1f.trivium.status.ClientEventList\x12I\n" +
+	"\bLogLevel\x12\x1f.trivium.status.LogLevelRequest\x1a\x1c.trivium.status.NodeLogLevel\x12S\n" +
 	"\vSubscribers\x12#.trivium.session.SubscribersRequest\x1a\x1f.trivium.session.SubscriberListB=Z;github.com/trivium-mq/trivium/kernel/broker/status/statuspbb\x06proto3"
 
 var (
@@ -3167,7 +3278,7 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
 	(*LossList)(nil),                     // 1: trivium.status.LossList
@@ -3197,43 +3308,45 @@ var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*ClientEventsRequest)(nil),          // 25: trivium.status.ClientEventsRequest
 	(*ClientEventList)(nil),              // 26: trivium.status.ClientEventList
 	(*ClientEvent)(nil),                  // 27: trivium.status.ClientEvent
-	(*CloseRequest)(nil),                 // 28: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 29: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 30: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 31: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 32: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 33: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 34: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 35: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 36: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 37: trivium.status.NodeFigures
-	(*Listener)(nil),                     // 38: trivium.status.Listener
-	nil,                                  // 39: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 40: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 41: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 42: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 43: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 44: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 45: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 46: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 47: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 48: trivium.session.SubscriberList
+	(*LogLevelRequest)(nil),              // 28: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 29: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 30: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 31: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 32: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 33: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 34: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 35: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 36: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 37: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 38: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 39: trivium.status.NodeFigures
+	(*Listener)(nil),                     // 40: trivium.status.Listener
+	nil,                                  // 41: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 42: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),       // 43: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 44: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 45: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 46: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil),   // 47: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),               // 48: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 49: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 50: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	41, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	43, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
 	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
 	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
 	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	42, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	44, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
 	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
 	8,  // 10: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	42, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	43, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	43, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	44, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	45, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	45, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
 	15, // 14: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
 	3,  // 15: trivium.status.Topic.measure:type_name -> trivium.status.Measure
 	16, // 16: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
@@ -3242,22 +3355,22 @@ var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	21, // 19: trivium.status.Connection.remote:type_name -> trivium.status.Address
 	21, // 20: trivium.status.Connection.local:type_name -> trivium.status.Address
 	22, // 21: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	44, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	46, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
 	3,  // 23: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
 	23, // 24: trivium.status.Connection.channels:type_name -> trivium.status.Channel
 	24, // 25: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
 	3,  // 26: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	45, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	44, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	47, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	46, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
 	27, // 29: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
 	21, // 30: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	32, // 31: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	34, // 31: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
 	3,  // 32: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	35, // 33: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	36, // 34: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	39, // 35: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	40, // 36: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	38, // 37: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	37, // 33: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	38, // 34: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	41, // 35: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	42, // 36: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	40, // 37: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
 	21, // 38: trivium.status.Listener.address:type_name -> trivium.status.Address
 	3,  // 39: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
 	4,  // 40: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
@@ -3265,27 +3378,29 @@ var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	17, // 42: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
 	0,  // 43: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
 	18, // 44: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	28, // 45: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	29, // 46: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	46, // 47: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	33, // 48: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	46, // 49: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	30, // 45: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	31, // 46: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	48, // 47: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	35, // 48: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	48, // 49: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
 	25, // 50: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	47, // 51: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	6,  // 52: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	14, // 53: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	10, // 54: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	1,  // 55: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	19, // 56: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	46, // 57: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	30, // 58: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	31, // 59: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	34, // 60: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	37, // 61: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	26, // 62: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	48, // 63: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	52, // [52:64] is the sub-list for method output_type
-	40, // [40:52] is the sub-list for method input_type
+	28, // 51: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	49, // 52: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	6,  // 53: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	14, // 54: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	10, // 55: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	1,  // 56: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	19, // 57: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	48, // 58: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	32, // 59: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	33, // 60: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	36, // 61: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	39, // 62: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	26, // 63: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	29, // 64: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	50, // 65: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	53, // [53:66] is the sub-list for method output_type
+	40, // [40:53] is the sub-list for method input_type
 	40, // [40:40] is the sub-list for extension type_name
 	40, // [40:40] is the sub-list for extension extendee
 	0,  // [0:40] is the sub-list for field type_name
@@ -3303,7 +3418,7 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   41,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -252,6 +252,7 @@ const (
 	Process_Totals_FullMethodName          = "/trivium.status.Process/Totals"
 	Process_Node_FullMethodName            = "/trivium.status.Process/Node"
 	Process_ClientEvents_FullMethodName    = "/trivium.status.Process/ClientEvents"
+	Process_LogLevel_FullMethodName        = "/trivium.status.Process/LogLevel"
 	Process_Subscribers_FullMethodName     = "/trivium.status.Process/Subscribers"
 )
 
@@ -269,6 +270,8 @@ type ProcessClient interface {
 	Totals(ctx context.Context, in *TotalsRequest, opts ...grpc.CallOption) (*NodeTotals, error)
 	Node(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*NodeFigures, error)
 	ClientEvents(ctx context.Context, in *ClientEventsRequest, opts ...grpc.CallOption) (*ClientEventList, error)
+	// LogLevel returns the node's log level, after changing it if the request says so.
+	LogLevel(ctx context.Context, in *LogLevelRequest, opts ...grpc.CallOption) (*NodeLogLevel, error)
 	// Subscribers searches the node's non-durable subscriptions.
 	Subscribers(ctx context.Context, in *sessionpb.SubscribersRequest, opts ...grpc.CallOption) (*sessionpb.SubscriberList, error)
 }
@@ -351,6 +354,16 @@ func (c *processClient) ClientEvents(ctx context.Context, in *ClientEventsReques
 	return out, nil
 }
 
+func (c *processClient) LogLevel(ctx context.Context, in *LogLevelRequest, opts ...grpc.CallOption) (*NodeLogLevel, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(NodeLogLevel)
+	err := c.cc.Invoke(ctx, Process_LogLevel_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *processClient) Subscribers(ctx context.Context, in *sessionpb.SubscribersRequest, opts ...grpc.CallOption) (*sessionpb.SubscriberList, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(sessionpb.SubscriberList)
@@ -375,6 +388,8 @@ type ProcessServer interface {
 	Totals(context.Context, *TotalsRequest) (*NodeTotals, error)
 	Node(context.Context, *kernelpb.Empty) (*NodeFigures, error)
 	ClientEvents(context.Context, *ClientEventsRequest) (*ClientEventList, error)
+	// LogLevel returns the node's log level, after changing it if the request says so.
+	LogLevel(context.Context, *LogLevelRequest) (*NodeLogLevel, error)
 	// Subscribers searches the node's non-durable subscriptions.
 	Subscribers(context.Context, *sessionpb.SubscribersRequest) (*sessionpb.SubscriberList, error)
 }
@@ -406,6 +421,9 @@ func (UnimplementedProcessServer) Node(context.Context, *kernelpb.Empty) (*NodeF
 }
 func (UnimplementedProcessServer) ClientEvents(context.Context, *ClientEventsRequest) (*ClientEventList, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClientEvents not implemented")
+}
+func (UnimplementedProcessServer) LogLevel(context.Context, *LogLevelRequest) (*NodeLogLevel, error) {
+	return nil, status.Error(codes.Unimplemented, "method LogLevel not implemented")
 }
 func (UnimplementedProcessServer) Subscribers(context.Context, *sessionpb.SubscribersRequest) (*sessionpb.SubscriberList, error) {
 	return nil, status.Error(codes.Unimplemented, "method Subscribers not implemented")
@@ -556,6 +574,24 @@ func _Process_ClientEvents_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Process_LogLevel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LogLevelRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProcessServer).LogLevel(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Process_LogLevel_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProcessServer).LogLevel(ctx, req.(*LogLevelRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Process_Subscribers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(sessionpb.SubscribersRequest)
 	if err := dec(in); err != nil {
@@ -608,6 +644,10 @@ var Process_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClientEvents",
 			Handler:    _Process_ClientEvents_Handler,
+		},
+		{
+			MethodName: "LogLevel",
+			Handler:    _Process_LogLevel_Handler,
 		},
 		{
 			MethodName: "Subscribers",

@@ -1,0 +1,117 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+const (
+	// shrinkPatience is how long a failed removal is repeated. Replicas may still be catching up
+	// after the previous one, and the node that answers may be the one that has just left.
+	shrinkPatience = 30 * time.Second
+	shrinkPause    = time.Second
+)
+
+func (a *app) clusterShrink() *cobra.Command {
+	var ifReachable bool
+	cmd := a.verb("shrink SIZE", "Permanently remove all nodes whose ID is above SIZE", 1, 1, func(c *client, args []string) error {
+		start := time.Now()
+		size, err := strconv.Atoi(args[0])
+		if err != nil || size < 1 {
+			return usage("SIZE must be a number above 0, not %q", args[0])
+		}
+		if ifReachable {
+			var s clusterInfo
+			if err := c.get("cluster", &s); err != nil {
+				return a.report(start, map[string]any{"removed": []string{}}, "no node removed, because the status is not available: %v", err)
+			}
+			if len(s.surplus(size)) == 0 { // a quorum is not needed for that
+				return a.report(start, map[string]any{"removed": []string{}}, "the cluster has no node above %d", size)
+			}
+		}
+		removed, err := shrink(c, size)
+		if err != nil {
+			return err
+		}
+		return a.report(start, map[string]any{"removed": removed}, "the cluster has no node above %d", size)
+	})
+	cmd.Long = "Remove all nodes whose ID is above SIZE, one at a time and as `trivium cluster remove` does.\n" +
+		"Unreachable nodes go first. The Helm chart runs this before it deletes pods."
+	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if the cluster's status cannot be read")
+	return cmd
+}
+
+// shrink removes the nodes above size, and returns their names.
+func shrink(c *client, size int) ([]string, error) {
+	removed := []string{}
+	for failing := (time.Time{}); ; {
+		node, err := removeNext(c, size)
+		switch refusal, _ := errors.AsType[*apiError](err); {
+		case err == nil && node == "":
+			return removed, nil
+		case err == nil:
+			fmt.Fprintf(os.Stderr, "node %s removed\n", cell(node))
+			removed = append(removed, node)
+			failing = time.Time{}
+			continue
+		case refusal != nil && refusal.status == http.StatusUnauthorized:
+			return removed, err
+		case failing.IsZero():
+			failing = time.Now()
+		}
+		if time.Since(failing) > shrinkPatience || !kernel.Sleep(c.ctx, shrinkPause) {
+			return removed, err
+		}
+		c.http.CloseIdleConnections() // the name may lead to another node
+	}
+}
+
+// removeNext removes one node above size. It returns "" if there is none.
+func removeNext(c *client, size int) (node string, err error) {
+	var s clusterInfo
+	if err := c.get("cluster", &s); err != nil {
+		return "", err
+	}
+	if !slices.ContainsFunc(s.Groups, func(g raftGroupInfo) bool { return g.Group == 0 && g.Leader != "" }) {
+		return "", errors.New("the catalog has no leader, so nodes cannot be removed; see `trivium cluster status`")
+	}
+	surplus := s.surplus(size)
+	switch len(surplus) {
+	case 0:
+		return "", nil
+	case len(s.Nodes):
+		return "", usage("no node would remain: all have an ID above %d", size)
+	}
+	return surplus[0].Name, removeAndWait(c, surplus[0].Name, false)
+}
+
+// surplus returns the nodes above size in the order of their removal: those that are being removed,
+// those that are down, and then the highest first.
+func (s *clusterInfo) surplus(size int) []nodeInfo {
+	id := func(n nodeInfo) int {
+		id, _ := strconv.Atoi(n.Name) // node.id is a number
+		return id
+	}
+	rank := func(n nodeInfo) int {
+		switch {
+		case n.Removal != nil:
+			return 0
+		case n.State == kernel.NodeUnreachable || n.State == kernel.NodeRefused:
+			return 1
+		}
+		return 2
+	}
+	nodes := slices.DeleteFunc(slices.Clone(s.Nodes), func(n nodeInfo) bool { return id(n) <= size })
+	slices.SortFunc(nodes, func(a, b nodeInfo) int { return cmp.Or(rank(a)-rank(b), id(b)-id(a)) })
+	return nodes
+}

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+)
+
+// maxHealthResponse limits the response of a health check, in bytes.
+const maxHealthResponse = 64 << 10
+
+// healthCheck holds the flags of the health command.
+type healthCheck struct {
+	settings    config.Flags
+	url, caFile string
+	live        bool
+	timeout     time.Duration
+}
+
+func healthCommand() *cobra.Command {
+	var h healthCheck
+	cmd := &cobra.Command{
+		Use:   "health",
+		Short: "Check that a node is ready to serve clients",
+		Long: "Exit with 0 if a node is ready to serve clients, and otherwise with 1 and the reason. It needs no\n" +
+			"login. Without --url, it asks the node that the configuration file and the variables describe.",
+		Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := h.run(cmd.Context()); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), "ok")
+			return err
+		},
+	}
+	var all pflag.FlagSet
+	h.settings.Register(&all)
+	f := cmd.Flags()
+	f.AddFlag(all.Lookup("config"))
+	f.StringVar(&h.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+" or the local node's)")
+	f.StringVar(&h.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
+	f.BoolVar(&h.live, "live", false, "only check that the process responds")
+	f.DurationVar(&h.timeout, "timeout", 5*time.Second, "time to wait for the response")
+	return cmd
+}
+
+// run returns no ConnectError, because Docker defines only the exit codes 0 and 1 for a health check.
+func (h *healthCheck) run(ctx context.Context) error {
+	local := loadLocalNode(&h.settings)
+	base := firstOf(h.url, os.Getenv(envURL), local.url())
+	if base == "" {
+		return errors.New("the health check needs http.listen or http.tls_listen, which are off")
+	}
+	check := "/health/ready"
+	if h.live {
+		check = "/health/live"
+	}
+	at, err := url.Parse(strings.TrimSuffix(base, "/") + check)
+	if err != nil || at.Host == "" {
+		return usage("--url %q is not an http:// or https:// URL", base)
+	}
+	transport, err := newTransport(local, at.Hostname(), h.caFile)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
+	if err != nil {
+		return UsageError{err}
+	}
+	resp, err := (&http.Client{Transport: transport, Timeout: h.timeout}).Do(req)
+	if err != nil {
+		return fmt.Errorf("the node does not respond: %w", err)
+	}
+	defer resp.Body.Close()
+	var health struct{ Status, Reason string }
+	_ = json.NewDecoder(io.LimitReader(resp.Body, maxHealthResponse)).Decode(&health) // the status is then empty
+	switch {
+	case health.Status == "":
+		return fmt.Errorf("%s is not the health check of a node: it responded with %s", at, resp.Status)
+	case resp.StatusCode != http.StatusOK:
+		return fmt.Errorf("the node is not ready: %s", cell(health.Reason))
+	}
+	return nil
+}

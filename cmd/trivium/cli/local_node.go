@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"net"
+	"os"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+)
+
+// localNode is the configuration that `trivium serve` would have in this environment. It supplies
+// defaults, so that commands in a node's container need no flags.
+type localNode struct{ config *config.Config }
+
+// loadLocalNode reads the file that flags or TRIVIUM_CONFIG name, and the variables. Invalid
+// settings keep their defaults; `trivium config check` reports them.
+func loadLocalNode(flags *config.Flags) localNode {
+	loaded, _ := config.Load(flags, os.Environ())
+	return localNode{&loaded.Config}
+}
+
+// url returns the URL of the node's HTTP listener, else of its HTTPS listener, or "" if both are off.
+func (n localNode) url() string {
+	scheme, address := "http://", n.config.HTTP.Listen
+	if address.Off() {
+		scheme = "https://"
+		address = n.config.HTTP.TLSListen
+	}
+	host, port, err := net.SplitHostPort(string(address))
+	if err != nil {
+		return ""
+	}
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	return scheme + net.JoinHostPort(host, port)
+}
+
+// administrator returns admin.user and admin.password if both are set and host is the local node.
+// They are never sent elsewhere.
+func (n localNode) administrator(host string) (user, password string) {
+	local := isLoopback(host)
+	for _, s := range n.config.Sockets() {
+		own, _, err := net.SplitHostPort(string(s.Address))
+		local = local || err == nil && own == host
+	}
+	if admin := n.config.Admin; local && admin.User != "" && admin.Password != "" {
+		return admin.User, admin.Password
+	}
+	return "", ""
+}
+
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+
+// clientTLS returns a configuration that accepts the node's own certificate under any name, since it
+// seldom names the loopback address. Other certificates must be valid for host as usual.
+func (n localNode) clientTLS(host string) *tls.Config {
+	c := &tls.Config{MinVersion: tls.VersionTLS12}
+	text, _ := os.ReadFile(n.config.TLS.Cert) // without the file, nothing is added
+	own, rest := pem.Decode(text)
+	for own != nil && own.Type != "CERTIFICATE" { // the file may also hold the key
+		own, rest = pem.Decode(rest)
+	}
+	if own == nil {
+		return c
+	}
+	c.InsecureSkipVerify = true // VerifyConnection takes its place
+	c.VerifyConnection = func(state tls.ConnectionState) error {
+		leaf := state.PeerCertificates[0]
+		if bytes.Equal(leaf.Raw, own.Bytes) {
+			return nil
+		}
+		options := x509.VerifyOptions{DNSName: host, Intermediates: x509.NewCertPool()}
+		for _, cert := range state.PeerCertificates[1:] {
+			options.Intermediates.AddCert(cert)
+		}
+		_, err := leaf.Verify(options)
+		return err
+	}
+	return c
+}

@@ -1,0 +1,39 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel/node/loglevel"
+)
+
+func (a *app) logLevelCommand() *cobra.Command {
+	var node string
+	cmd := a.verb("log-level [LEVEL]", "Show or change the log level of running nodes", 0, 1, func(c *client, args []string) error {
+		start, at, target := time.Now(), "log-level", "all nodes"
+		if node != "" {
+			at = path(at, node)
+			target = "node " + cell(node)
+		}
+		if len(args) == 0 {
+			var rows rawList
+			if err := c.get(at, &rows); err != nil {
+				return err
+			}
+			return a.print(rows, []column{{"node", "node"}, {"level", "level"}})
+		}
+		level := args[0]
+		if _, err := loglevel.Parse(level); err != nil {
+			return UsageError{err}
+		}
+		if err := c.put(at, map[string]string{"level": level}); err != nil {
+			return err
+		}
+		return a.report(start, map[string]any{"level": level}, "the log level of %s is %s", target, level)
+	})
+	cmd.Long = "Show the log level of each node, or set it to debug, info, warn or error. A node returns to its\n" +
+		"log.level setting when it restarts or receives SIGHUP."
+	cmd.Flags().StringVar(&node, "node", "", "`ID` of one node (default all)")
+	return cmd
+}

@@ -1,0 +1,50 @@
+package server
+
+import (
+	"errors"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/node/loglevel"
+)
+
+// reloadFiles reopens the audit file and reloads the TLS certificates, revocation lists and keys of issuers.
+func (n *process) reloadFiles() {
+	n.audit.reopen()
+	if n.clientCAs != nil {
+		n.clientCAs.requestReload()
+	}
+	for _, r := range n.keyFiles {
+		kernel.Signal(r.hangup)
+	}
+	if n.binder.certificates != nil {
+		n.certReloader().reload()
+	}
+}
+
+// reloadSettings reads the configuration again and applies log.level. It logs the other settings that
+// differ from those with which the node runs.
+func (n *process) reloadSettings(running *config.Loaded) {
+	loaded, err := running.Reload()
+	if problems, ok := errors.AsType[config.Problems](err); ok {
+		err = problems.Fatal()
+	}
+	if err == nil {
+		err = loglevel.Set(n.log, loaded.Config.Log.Level)
+	}
+	if err != nil {
+		n.log.Error().Err(err).Msg("failed to reload the configuration; the log level is unchanged, and a restart would fail")
+		return
+	}
+	var pending []string
+	for _, name := range running.Differences(loaded) {
+		if name != "log.level" {
+			pending = append(pending, name)
+		}
+	}
+	if len(pending) > 0 {
+		n.log.Warn().Strs("settings", pending).Msg("reloaded the configuration; these changes need a restart")
+		return
+	}
+	n.log.Info().Msg("reloaded the configuration")
+}
