@@ -1,5 +1,5 @@
-// Package deploy tests the files in cmd/trivium/deploy as far as possible without Docker,
-// Kubernetes or systemd.
+// Package deploy tests the files in cmd/trivium/deploy. The tests that call needSandbox deploy them
+// with systemd, Podman and Kubernetes, under `make test-deploy`. The others only render and validate them.
 package deploy
 
 import (
@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
@@ -50,19 +49,6 @@ func write(t *testing.T, path, text string) {
 // chroot moves a container's paths under root.
 func chroot(root, text string) string {
 	return strings.NewReplacer("/etc/trivium", root+"/etc/trivium", "/var/lib/trivium", root+"/var/lib/trivium").Replace(text)
-}
-
-// serve starts a broker, waits until it has started, and stops it when the test ends.
-func serve(t *testing.T, env []string, argv ...string) {
-	t.Helper()
-	p := &harness.Process{Argv: argv, Env: append(os.Environ(), env...), WorkDir: "/", StartTimeout: 5 * time.Minute}
-	p.KillOnCleanup(t)
-	harness.Must(t, p.Start())
-	t.Cleanup(func() {
-		if code, err := p.Terminate(); code != 0 || err != nil {
-			t.Errorf("broker exit: got code %d and error %v, want code 0", code, err)
-		}
-	})
 }
 
 func TestPackagedConfigurationIsValid(t *testing.T) {

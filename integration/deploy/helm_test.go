@@ -1,18 +1,13 @@
 package deploy
 
 import (
-	"crypto/tls"
-	"fmt"
 	"maps"
-	"net"
-	"net/http"
 	"os/exec"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -21,7 +16,6 @@ func TestHelmChartRendersValidConfiguration(t *testing.T) {
 	run(t, nil, helm(t, "")[0], "lint", "--strict", "--kube-version", "1.31.0", chart)
 	const (
 		plain   = "amqp http kafka mqtt"
-		secure  = "amqps https kafka-tls mqtts"
 		exposed = "serviceMonitor: {enabled: true}\nnetworkPolicy: {enabled: true}\ningress: {host: mq.example.com}\n"
 	)
 	for _, c := range []struct {
@@ -34,7 +28,7 @@ func TestHelmChartRendersValidConfiguration(t *testing.T) {
 replicas: 1
 admin: {existingSecret: own}
 config: {memory: {limit: 2Gi}, retention: {budget: 10000000000}}
-externalKafka: {address: "k8s.example.com:3009{id}", type: NodePort}`, plain, []string{"k8s.example.com:30091"}},
+externalKafka: {address: "k8s.example.com:3009{id}", type: NodePort}`, "amqp http kafka kafka-external mqtt", []string{"k8s.example.com:30091"}},
 		{"restore", `
 replicas: 1
 objectStore: {bucket: backups, existingSecret: own}
@@ -48,7 +42,7 @@ config: {backlog: {age: 7d}}`, plain, []string{"6h"}},
 		{"TLS only", exposed + `
 replicas: 5
 tls: {existingSecret: server, only: true}
-externalKafka: {address: "kafka-{id}.example.com:9093"}`, secure, []string{"kafka-5.example.com:9093"}},
+externalKafka: {address: "kafka-{id}.example.com:9093"}`, "amqps https kafka-external kafka-tls mqtts", []string{"kafka-5.example.com:9093"}},
 		{"unquoted off", exposed + `
 tls: {existingSecret: server}
 config:
@@ -111,7 +105,9 @@ func checkPortReferences(t *testing.T, r *release) {
 		}
 	}
 	for name := range ports {
-		needServicePort("the container", "trivium", name)
+		if name != "kafka-external" { // it has a Service for each pod
+			needServicePort("the container", "trivium", name)
+		}
 	}
 	for name, m := range r.manifests {
 		for _, p := range m.Spec.Ports {
@@ -148,6 +144,7 @@ func checkPortReferences(t *testing.T, r *release) {
 func TestHelmChartRefusesValuesThatCannotWork(t *testing.T) {
 	slow.Skip(t)
 	for values, want := range map[string]string{
+		"replicas: 0":                           "at least 3",
 		"replicas: 2":                           "at least 3",
 		"tls: {only: true}":                     "needs tls.existingSecret",
 		"config: {http: {listen: off}}":         "the readiness probe needs",
@@ -166,60 +163,18 @@ func TestHelmChartRefusesValuesThatCannotWork(t *testing.T) {
 	}
 }
 
-func TestTLSOnlyPodAnswersItsProbeAndScrapes(t *testing.T) {
+// OpenShift refuses pods with a fixed user.
+func TestHelmChartLetsThePlatformChooseTheUser(t *testing.T) {
 	slow.Skip(t)
-	values := `
-replicas: 1
-tls: {existingSecret: server, only: true}
-serviceMonitor: {enabled: true}
-definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": true}]}'}
-config:
-`
-	for _, section := range []string{"amqp", "mqtt", "kafka", "http"} {
-		address, err := harness.FreeAddress()
-		harness.Must(t, err)
-		_, port, _ := net.SplitHostPort(address)
-		values += fmt.Sprintf("  %s: {tls_listen: '0.0.0.0:%s'}\n", section, port)
+	if out := string(run(t, nil, helm(t, "podSecurityContext: {runAsUser: null, fsGroup: null}")...)); strings.Contains(out, "65532") {
+		t.Errorf("got a fixed ID, want none:\n%s", out)
 	}
-	r := render(t, values)
-	_, env, argv := r.create(r.broker(), 1)
-	serve(t, env, argv...)
+}
 
-	ports := r.broker().ports()
-	transport := &http.Transport{TLSClientConfig: r.authority.Trust(), DisableKeepAlives: true}
-	// await returns the page once it has status 200 and contains want.
-	await := func(scheme, port, path string, login map[string]keyRef, want string) (page string) {
-		api := harness.API{URL: fmt.Sprintf("%s://127.0.0.1:%d", strings.ToLower(scheme), ports[port]), Transport: transport}
-		if login != nil {
-			api = api.As(r.secret(login["username"]), r.secret(login["password"]))
-		}
-		harness.Wait(t, time.Minute, api.URL+path+" has "+want, func() bool {
-			var status int
-			status, page = api.Call(t, http.MethodGet, path, nil)
-			return status == http.StatusOK && strings.Contains(page, want)
-		})
-		return page
-	}
-
-	probe := r.broker().ReadinessProbe.HTTPGet
-	await(probe.Scheme, probe.Port, probe.Path, nil, "")
-	endpoints := r.get("ServiceMonitor/trivium").Spec.Endpoints
-	if len(endpoints) != 2 {
-		t.Fatalf("got %d endpoints, want those for the node and for its objects", len(endpoints))
-	}
-	node, objects := endpoints[0], endpoints[1]
-	await(objects.Scheme, objects.Port, objects.Path, objects.BasicAuth, `rabbitmq_queue_messages{queue="orders"`)
-	metrics := await(node.Scheme, node.Port, node.Path, node.BasicAuth, `trivium_vhost_memory_bytes{`)
-	for _, plain := range []string{"amqp", "mqtt", "kafka", "http"} {
-		if strings.Contains(metrics, `listener="`+plain+`"`) {
-			t.Errorf("the plain %s listener is on, want it off", plain)
-		}
-	}
-	for name, port := range ports {
-		conn, err := tls.Dial("tcp", fmt.Sprint("127.0.0.1:", port), r.authority.Trust())
-		if err != nil {
-			t.Fatalf("TLS handshake on port %s: %v", name, err)
-		}
-		harness.Must(t, conn.Close())
+func TestHelmChartKeepsItsPodsWhenItGrows(t *testing.T) {
+	slow.Skip(t)
+	one, five := render(t, "replicas: 1").get("StatefulSet/trivium"), render(t, "replicas: 5").get("StatefulSet/trivium")
+	if !reflect.DeepEqual(one.Spec.Template, five.Spec.Template) {
+		t.Errorf("pod of five replicas: got %+v, want that of one: %+v", five.Spec.Template, one.Spec.Template)
 	}
 }

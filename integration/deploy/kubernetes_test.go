@@ -1,245 +1,200 @@
 package deploy
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/base64"
-	"errors"
-	"io"
-	"os"
-	"os/exec"
-	"path/filepath"
+	"crypto/tls"
+	"fmt"
+	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// This file renders the chart and does the part of a kubelet's work that configures a container.
-
-const chart = deployDir + "/helm/trivium"
-
-// manifest holds the fields that the tests read, of all kinds that the chart renders.
-type manifest struct {
-	Kind     string
-	Metadata struct{ Name string }
-	Data     map[string]string
-	Spec     struct {
-		// StatefulSet
-		Replicas int
-		Template struct {
-			Spec struct {
-				InitContainers []container `yaml:"initContainers"`
-				Containers     []container
-				Volumes        []volume
-			}
-		}
-		// Service
-		Ports []servicePort
-		// ServiceMonitor
-		Endpoints []struct {
-			Path, Port, Scheme string
-			BasicAuth          map[string]keyRef `yaml:"basicAuth"`
-		}
-		// NetworkPolicy
-		Ingress []struct {
-			Ports []struct{ Port int }
-			From  []any
-		}
-		// Ingress
-		Rules []struct {
-			HTTP struct {
-				Paths []struct {
-					Backend struct {
-						Service struct {
-							Name string
-							Port struct{ Name string }
-						}
-					}
-				}
-			}
-		}
-	}
+// installation is a release of the chart, named trivium, in a namespace of its own.
+type installation struct {
+	namespace string
+	values    string // the path of the file
 }
 
-type servicePort struct {
-	Name       string
-	Port       int
-	TargetPort string `yaml:"targetPort"`
-}
+// baseValues have the ledger's login, and requests that fit five pods on a small machine.
+const baseValues = `
+image: {tag: latest}
+admin: {user: ` + harness.ClusterUser + `, existingSecret: login}
+resources: {requests: {cpu: 10m}}
+`
 
-type keyRef struct{ Name, Key string }
-
-type volume struct {
-	Name      string
-	ConfigMap struct{ Name string } `yaml:"configMap"`
-	Secret    struct {
-		SecretName string `yaml:"secretName"`
-	}
-}
-
-type container struct {
-	Args []string
-	Env  []struct {
-		Name, Value string
-		ValueFrom   struct {
-			SecretKeyRef keyRef `yaml:"secretKeyRef"`
-			FieldRef     struct {
-				FieldPath string `yaml:"fieldPath"`
-			} `yaml:"fieldRef"`
-		} `yaml:"valueFrom"`
-	}
-	Ports []struct {
-		Name          string
-		ContainerPort int `yaml:"containerPort"`
-	}
-	ReadinessProbe struct {
-		HTTPGet struct{ Path, Port, Scheme string } `yaml:"httpGet"`
-	} `yaml:"readinessProbe"`
-	VolumeMounts []struct {
-		Name        string
-		MountPath   string `yaml:"mountPath"`
-		SubPath     string `yaml:"subPath"`
-		SubPathExpr string `yaml:"subPathExpr"`
-	} `yaml:"volumeMounts"`
-}
-
-// ports returns the container's ports by name.
-func (c container) ports() map[string]int {
-	ports := map[string]int{}
-	for _, p := range c.Ports {
-		ports[p.Name] = p.ContainerPort
-	}
-	return ports
-}
-
-// release is a rendered chart. Its manifests are keyed by KIND/NAME.
-type release struct {
-	t         *testing.T
-	manifests map[string]manifest
-	authority *harness.Authority // signed the Secret "server"
-}
-
-// helm returns the command line that renders the chart with the given values file.
-func helm(t *testing.T, values string, args ...string) []string {
+// newInstallation prepares a namespace, whose pods are deleted when the test ends.
+func newInstallation(t *testing.T, namespace, values string) installation {
 	t.Helper()
-	path, err := exec.LookPath("helm")
-	if err != nil {
-		cache, _ := os.UserCacheDir()
-		path, err = exec.LookPath(filepath.Join(cache, "trivium", "helm", "bin", "helm"))
-	}
-	if err != nil {
-		harness.Missing(t, "helm")
-	}
-	file := t.TempDir() + "/values.yaml"
-	write(t, file, values)
-	return slices.Concat([]string{path, "template", "trivium", chart, "--kube-version", "1.31.0", "--values", file}, args)
+	in := installation{namespace, t.TempDir() + "/values.yaml"}
+	write(t, in.values, baseValues+values)
+	sh(t, "kubectl create namespace %s; %s", namespace, in.kubectl("create secret generic login --from-literal password="+harness.ClusterPassword))
+	diagnose := []string{in.kubectl("get pods"), in.kubectl("events --types Warning"), in.kubectl("logs --prefix --tail 25 --selector app.kubernetes.io/instance")}
+	cleanUp(t, strings.Join(diagnose, "; "), in.kubectl("delete statefulsets,jobs,pods --all"))
+	return in
 }
 
-// render renders the chart into a namespace that has the Secrets "server" and "own".
-func render(t *testing.T, values string, args ...string) *release {
+func (in installation) kubectl(args string) string {
+	return "kubectl --namespace " + in.namespace + " " + args
+}
+
+// upgrade returns the command that installs or upgrades the release.
+func (in installation) upgrade(set string) string {
+	return fmt.Sprintf("helm upgrade --install trivium %s --namespace %s --values %s --set %s --wait --timeout 5m", chart, in.namespace, in.values, set)
+}
+
+// cli returns a command that runs in a pod.
+func (in installation) cli(pod int, args string) string {
+	return in.kubectl(fmt.Sprintf("exec trivium-%d -- trivium %s", pod, args))
+}
+
+func (in installation) host(pod int) string {
+	return fmt.Sprintf("trivium-%d.trivium-nodes.%s.svc.cluster.local", pod, in.namespace)
+}
+
+func (in installation) nodes(pods ...int) (nodes []harness.Addresses) {
+	for _, pod := range pods {
+		nodes = append(nodes, standardPorts(in.host(pod)))
+	}
+	return nodes
+}
+
+// resize upgrades the release, and checks that the cluster then has that size.
+func (in installation) resize(t *testing.T, replicas int) {
 	t.Helper()
-	r := &release{t: t, manifests: map[string]manifest{}, authority: harness.NewAuthority(t)}
-	cert, key := r.authority.Server("server")
-	r.addSecret("server", map[string]string{"tls.crt": read(t, cert), "tls.key": read(t, key)})
-	r.addSecret("own", map[string]string{
-		"username": "prometheus", "password": "secret", "definitions.json": "{}", "ca.pem": read(t, r.authority.CA),
+	sh(t, "%s", in.upgrade(fmt.Sprint("replicas=", replicas)))
+	in.wantSize(t, replicas)
+}
+
+// wantSize checks the members, and waits until the cluster is healthy and has no other pods.
+func (in installation) wantSize(t *testing.T, replicas int) {
+	t.Helper()
+	want := sh(t, "seq --separator , %d", replicas)
+	if got := sh(t, `%s | jq -r '[.nodes[].name] | join(",")'`, in.cli(1, "cluster status --wait --output json")); got != want {
+		t.Fatalf("members: got %s, want %s", got, want)
+	}
+	await(t, "[ $(%s | wc -l) = %d ]", in.kubectl("get pods --output name --selector app.kubernetes.io/name=trivium"), replicas)
+}
+
+// secrets returns the generated Secrets that no upgrade may change.
+func (in installation) secrets(t *testing.T) string {
+	t.Helper()
+	return sh(t, `%s | jq '[.items[].data | del(.["4.pem", "4-key.pem", "5.pem", "5-key.pem"])]'`,
+		in.kubectl("get secrets --output json --selector app.kubernetes.io/name=trivium"))
+}
+
+func TestKubernetes(t *testing.T) {
+	needImage(t)
+	cleanUp(t, "journalctl --unit k8s-kubelet --lines 20", "systemctl stop 'k8s-*' containerd")
+	sh(t, "sandbox/kubernetes.sh")
+	t.Run("three nodes", testChartRestartsGrowsAndShrinks)
+	t.Run("one node", testChartGrowsFromOneNode)
+	t.Run("TLS only", testChartWithTLSOnly)
+}
+
+func testChartRestartsGrowsAndShrinks(t *testing.T) {
+	in := newInstallation(t, "three", "serviceMonitor: {enabled: true}\nnetworkPolicy: {enabled: true}\ningress: {host: mq.example.com}\n")
+	in.resize(t, 3)
+	secrets := in.secrets(t)
+	first := in.nodes(1)[0]
+	storeBacklog(t, first, "three")
+
+	underLedger(t, "delete a pod", in.nodes(2, 3), func(t *testing.T) {
+		sh(t, "%s", in.kubectl("delete pod trivium-1"))
+		await(t, "%s", in.cli(1, "health"))
 	})
-	for dec := yaml.NewDecoder(bytes.NewReader(run(t, nil, helm(t, values, args...)...))); ; {
-		var m manifest
-		err := dec.Decode(&m)
-		if errors.Is(err, io.EOF) {
-			return r
-		}
+	underLedger(t, "grow to 5", in.nodes(1, 2), func(t *testing.T) { in.resize(t, 5) })
+	storeBacklog(t, first, "five")
+	underLedger(t, "shrink to 3", in.nodes(1, 2), func(t *testing.T) { in.resize(t, 3) })
+	underLedger(t, "grow on the old volumes", in.nodes(1, 2), func(t *testing.T) { in.resize(t, 5) })
+	underLedger(t, "roll back to 3", in.nodes(1, 2), func(t *testing.T) {
+		sh(t, "helm rollback trivium --namespace %s --wait", in.namespace)
+		in.wantSize(t, 3)
+	})
+
+	const pods = "get pods --output jsonpath={.items[*].metadata.uid}"
+	before := strings.Fields(sh(t, "%s", in.kubectl(pods)))
+	sh(t, "%s; %s", in.upgrade("config.log.level=warn"), in.kubectl("rollout status statefulset/trivium"))
+	if after := sh(t, "%s", in.kubectl(pods)); slices.ContainsFunc(before, func(id string) bool { return strings.Contains(after, id) }) {
+		t.Errorf("pods after a change of the configuration: got %s, want none of %s", after, before)
+	}
+	in.wantSize(t, 3)
+	checkBacklog(t, first, "three")
+	checkBacklog(t, first, "five")
+	if in.secrets(t) != secrets {
+		t.Error("the upgrades changed a generated Secret, want all kept")
+	}
+}
+
+func testChartGrowsFromOneNode(t *testing.T) {
+	in := newInstallation(t, "one", "podSecurityContext: {runAsUser: 4321, fsGroup: 4321}\n")
+	in.resize(t, 1)
+	wantOutput(t, "4321", "%s", in.kubectl("get pod trivium-1 --output jsonpath={.status.containerStatuses[0].user.linux.uid}{.spec.securityContext.runAsUser}"))
+	only := in.nodes(1)
+	storeBacklog(t, only[0], "one")
+	underLedger(t, "grow to 3", only, func(t *testing.T) { in.resize(t, 3) })
+	storeBacklog(t, only[0], "three")
+
+	// Without a quorum no node can be removed, so the upgrade must fail and change nothing.
+	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 1"), in.kubectl("wait --for delete pod/trivium-2 pod/trivium-3 --timeout 2m"))
+	wantFailure(t, "trivium-shrink", "%s", in.upgrade("replicas=1"))
+	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 3"), in.kubectl("rollout status statefulset/trivium"))
+	in.wantSize(t, 3)
+
+	underLedger(t, "shrink to 1", only, func(t *testing.T) { in.resize(t, 1) })
+	checkBacklog(t, only[0], "one")
+	checkBacklog(t, only[0], "three")
+}
+
+func testChartWithTLSOnly(t *testing.T) {
+	in := newInstallation(t, "secure", `
+tls: {existingSecret: server, only: true}
+serviceMonitor: {enabled: true}
+externalKafka: {address: "kafka-{id}.example.com:9093", type: ClusterIP}
+definitions: {json: '{"queues": [{"name": "orders", "vhost": "/", "durable": true}]}'}
+`)
+	ca := harness.NewAuthority(t)
+	cert, key := ca.Server("server")
+	sh(t, "%s --cert %s --key %s", in.kubectl("create secret tls server"), cert, key)
+	in.resize(t, 3)
+	in.resize(t, 1)
+	host := in.host(1)
+
+	for _, port := range []int{5672, 1883, 9092, 15672} {
+		wantFailure(t, "refused", ": </dev/tcp/%s/%d", host, port)
+	}
+	for _, port := range []int{5671, 8883} {
+		conn, err := tls.Dial("tcp", fmt.Sprint(host, ":", port), ca.Trust())
 		harness.Must(t, err)
-		r.manifests[m.Kind+"/"+m.Metadata.Name] = m
+		harness.Must(t, conn.Close())
 	}
-}
-
-func (r *release) addSecret(name string, files map[string]string) {
-	secret := manifest{Data: map[string]string{}}
-	for key, text := range files {
-		secret.Data[key] = base64.StdEncoding.EncodeToString([]byte(text))
-	}
-	r.manifests["Secret/"+name] = secret
-}
-
-func (r *release) get(name string) manifest {
-	r.t.Helper()
-	m, ok := r.manifests[name]
-	if !ok {
-		r.t.Fatalf("the release has no %s", name)
-	}
-	return m
-}
-
-func (r *release) secret(ref keyRef) string {
-	r.t.Helper()
-	text, err := base64.StdEncoding.DecodeString(r.get("Secret/" + ref.Name).Data[ref.Key])
-	if err != nil || len(text) == 0 {
-		r.t.Fatalf("key %s of Secret %s: got %q, %v; want a value", ref.Key, ref.Name, text, err)
-	}
-	return string(text)
-}
-
-func (r *release) broker() container {
-	return r.get("StatefulSet/trivium").Spec.Template.Spec.Containers[0]
-}
-
-// volumeFiles returns the files of a ConfigMap or Secret volume, and none for other volumes.
-func (r *release) volumeFiles(name string) map[string]string {
-	files := map[string]string{}
-	for _, v := range r.get("StatefulSet/trivium").Spec.Template.Spec.Volumes {
-		switch {
-		case v.Name != name:
-		case v.ConfigMap.Name != "":
-			return r.get("ConfigMap/" + v.ConfigMap.Name).Data
-		case v.Secret.SecretName != "":
-			for key := range r.get("Secret/" + v.Secret.SecretName).Data {
-				files[key] = r.secret(keyRef{v.Secret.SecretName, key})
-			}
+	for port, wantExternal := range map[int]bool{9093: false, 19092: true} {
+		login := plain.Auth{User: harness.ClusterUser, Pass: harness.ClusterPassword}
+		client := harness.Addresses{Kafka: fmt.Sprint(host, ":", port)}.DialKafka(t, kgo.SASL(login.AsMechanism()), kgo.DialTLSConfig(ca.Trust()))
+		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
+		harness.Must(t, err)
+		if got := resp.Brokers[0].Host; (got == "kafka-1.example.com") != wantExternal {
+			t.Errorf("advertised on port %d: got %s, want the external address: %t", port, got, wantExternal)
 		}
 	}
-	return files
-}
 
-// create writes the files of container c of the pod with the given ordinal. It returns the
-// container's root, environment and command line.
-func (r *release) create(c container, ordinal int) (root string, env, argv []string) {
-	r.t.Helper()
-	root, env = newContainer(r.t)
-	fields := map[string]string{
-		"metadata.labels['apps.kubernetes.io/pod-index']": strconv.Itoa(ordinal),
-		"metadata.labels['topology.kubernetes.io/zone']":  "zone-" + strconv.Itoa(ordinal),
-	}
-	var variables []string // pairs of $(NAME) and value
-	expand := func(text string) string { return strings.NewReplacer(variables...).Replace(text) }
-	for _, v := range c.Env {
-		value := cmp.Or(chroot(root, expand(v.Value)), fields[v.ValueFrom.FieldRef.FieldPath])
-		if ref := v.ValueFrom.SecretKeyRef; ref.Name != "" {
-			value = r.secret(ref)
+	// Scrape as the ServiceMonitor says.
+	for i, want := range []string{`trivium_vhost_memory_bytes{`, `rabbitmq_queue_messages{queue="orders"`} {
+		field := func(path string) string {
+			return sh(t, "%s", in.kubectl(fmt.Sprintf("get servicemonitor trivium --output jsonpath={.spec.endpoints[%d].%s}", i, path)))
 		}
-		variables = append(variables, "$("+v.Name+")", value)
-		env = append(env, v.Name+"="+value)
-	}
-	for _, m := range c.VolumeMounts {
-		only := m.SubPath + expand(m.SubPathExpr)
-		for name, text := range r.volumeFiles(m.Name) {
-			switch only {
-			case "":
-				write(r.t, root+m.MountPath+"/"+name, chroot(root, text))
-			case name:
-				write(r.t, root+m.MountPath, text)
-			}
+		secret := func(ref string) string {
+			return sh(t, "%s %s --output jsonpath={.data.%s} | base64 --decode", in.kubectl("get secret"), field(ref+".name"), field(ref+".key"))
+		}
+		api := harness.API{URL: field("scheme") + "://" + host + ":15671", Transport: &http.Transport{TLSClientConfig: ca.Trust()}}
+		page := api.As(secret("basicAuth.username"), secret("basicAuth.password")).Must(t, http.MethodGet, field("path"), nil)
+		if !strings.Contains(page, want) {
+			t.Errorf("scrape of %s: got no %s", field("path"), want)
 		}
 	}
-	argv = []string{harness.Binary(r.t)}
-	for _, arg := range c.Args {
-		argv = append(argv, chroot(root, arg))
-	}
-	return root, env, argv
 }

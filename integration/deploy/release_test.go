@@ -3,7 +3,6 @@ package deploy
 import (
 	"flag"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -53,45 +52,6 @@ func TestReleaseFilesAreCompleteAndHaveChecksums(t *testing.T) {
 	want := "trivium version " + string(run(t, nil, "sh", deployDir+"/release/version.sh"))
 	if got := string(run(t, nil, dir+"/trivium", "version")); got != want {
 		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-func TestReleasePackagesInstallAndStart(t *testing.T) {
-	needDist(t)
-	if _, err := os.Stat("/var/lib/trivium"); err == nil {
-		t.Fatal("/var/lib/trivium exists; this test must not run beside an installed broker")
-	}
-	// Debian's rpm needs --force-debian, and does not know the packages that dpkg has installed.
-	rpm := "rpm --force-debian --nodeps --dbpath " + t.TempDir()
-	for format, commands := range map[string]struct{ install, remove string }{
-		"deb": {"dpkg --install", "dpkg --purge trivium"},
-		"rpm": {rpm + " --upgrade --replacepkgs", rpm + " --erase trivium"},
-	} {
-		t.Run(format, func(t *testing.T) {
-			install := append(strings.Fields(commands.install), oneFile(t, *dist+"/*."+format))
-			run(t, nil, install...)
-			t.Cleanup(func() {
-				run(t, nil, strings.Fields(commands.remove)...)
-				run(t, nil, "userdel", "trivium")
-				run(t, nil, "rm", "-r", "/var/lib/trivium") // fails if the removal deleted the data
-				run(t, nil, "rm", "-rf", "/etc/trivium", "/usr/share/doc/trivium")
-			})
-			if _, err := os.Stat("/run/systemd/system"); err == nil {
-				run(t, nil, "systemctl", "stop", "trivium") // the package has started it
-			}
-			const config = "/etc/trivium/trivium.yaml"
-			edited := read(t, config) + "# edited\n"
-			write(t, config, edited)
-			run(t, nil, install...)
-			if read(t, config) != edited {
-				t.Errorf("the second installation replaced %s, want it kept", config)
-			}
-
-			unit := read(t, "/usr/lib/systemd/system/trivium.service")
-			start := regexp.MustCompile(`ExecStart=(.+)`).FindStringSubmatch(unit)[1]
-			serve(t, nil, strings.Fields("setpriv --reuid=trivium --regid=trivium --clear-groups "+start)...)
-			run(t, nil, "/usr/bin/trivium", "queue", "declare", "installed")
-		})
 	}
 }
 

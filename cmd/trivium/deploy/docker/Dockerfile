@@ -44,5 +44,6 @@ ENV TRIVIUM_CONFIG=/etc/trivium/trivium.yaml \
     TRIVIUM_NODE_DATA=/var/lib/trivium
 VOLUME /var/lib/trivium
 EXPOSE 1883 5672 9092 15672
+HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["/usr/bin/trivium", "health"]
 ENTRYPOINT ["/usr/bin/trivium"]
 CMD ["serve"]

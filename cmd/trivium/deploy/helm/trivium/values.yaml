@@ -1,4 +1,5 @@
-# Number of nodes: 1, or at least 3. Before lowering it, run `trivium cluster remove` for each surplus node.
+# Number of nodes: 1, or at least 3. An upgrade that lowers it first moves the data of the surplus nodes
+# and removes them from the cluster, so give it a sufficient --timeout. `kubectl scale` does not.
 replicas: 3
 
 image:
@@ -82,8 +83,8 @@ service:
   type: ClusterIP
   annotations: {}
 
-# One Service for each node, for Kafka clients outside Kubernetes. It leads to the TLS listener if that
-# is on, and otherwise to the plain one. All clients of that listener are sent to these addresses.
+# One Service for each node, for Kafka clients outside Kubernetes. It leads to a listener of its own, which
+# uses TLS if the Kafka TLS listener is on. Clients inside keep using the addresses of the pods.
 externalKafka:
   # The host:port at which clients reach node {id}, such as "kafka-{id}.example.com:9093" or,
   # for NodePort, "k8s.example.com:3009{id}".
@@ -130,6 +131,20 @@ persistence:
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}
+
+# On OpenShift, which assigns the IDs, set runAsUser and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# For all containers.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
 
 podAnnotations: {}
 extraEnv: []

@@ -11,6 +11,20 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
+{{/* The labels of the pod of shrink.yaml, which the Services must not select. */}}
+{{- define "trivium.shrinkSelector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}-shrink
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
+{{- define "trivium.image" -}}
+{{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- end -}}
+
+{{- define "trivium.adminSecret" -}}
+{{ .Values.admin.existingSecret | default (print (include "trivium.name" .) "-admin") }}
+{{- end -}}
+
 {{- define "trivium.labels" -}}
 {{ include "trivium.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
@@ -28,7 +42,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $settings := dict
   "amqp" "amqp.listen" "amqps" "amqp.tls_listen"
   "mqtt" "mqtt.listen" "mqtts" "mqtt.tls_listen" "mqtt-ws" "mqtt.ws_listen" "mqtt-wss" "mqtt.wss_listen"
-  "kafka" "kafka.listen" "kafka-tls" "kafka.tls_listen"
+  "kafka" "kafka.listen" "kafka-tls" "kafka.tls_listen" "kafka-external" "kafka.external_listen"
   "http" "http.listen" "https" "http.tls_listen" }}
 {{- range $name, $setting := $settings }}
 {{- $path := splitList "." $setting }}
@@ -46,11 +60,6 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 
 {{- define "trivium.httpPort" -}}
 {{- get (include "trivium.ports" . | fromYaml) (include "trivium.scheme" .) -}}
-{{- end -}}
-
-{{/* The name of the port that Kafka clients outside Kubernetes use: kafka-tls, or else kafka. */}}
-{{- define "trivium.externalKafkaPort" -}}
-{{- ternary "kafka-tls" "kafka" (hasKey (include "trivium.ports" . | fromYaml) "kafka-tls") -}}
 {{- end -}}
 
 {{/* "true" if the chart creates the user for Prometheus, and otherwise empty. */}}
@@ -80,6 +89,10 @@ admin:
   {{- if $tls }}
   tls_listen: 0.0.0.0:{{ last $ports }}
   {{- end }}
+  {{- if and (eq $section "kafka") $.Values.externalKafka.address }}
+  external_listen: 0.0.0.0:19092
+  external_tls: {{ and (not (empty $tls)) (contains ":" (dig "kafka" "tls_listen" ":" $.Values.config | toString)) }}
+  {{- end }}
 {{- end }}
 {{- if $tls }}
 tls:
@@ -99,7 +112,7 @@ tiered_storage:
 backup:
   interval: {{ .Values.backup.interval | default "0s" | quote }}
   keep: {{ .Values.backup.keep }}
-{{- if gt (int .Values.replicas) 1 }}
+{{- /* A single node also listens, so that others can join it later. */}}
 cluster:
   listen: 0.0.0.0:7420
   ca: /etc/trivium/certs/ca.pem
@@ -109,7 +122,6 @@ cluster:
   {{- range $i := until (min 3 (int .Values.replicas) | int) }}
     - {{ include "trivium.name" $ }}-{{ add1 $i }}.{{ include "trivium.domain" $ }}:7420
   {{- end }}
-{{- end }}
 {{- end -}}
 
 {{/* trivium.yaml. Helm reads an unquoted off as false, which the broker accepts in its place. */}}

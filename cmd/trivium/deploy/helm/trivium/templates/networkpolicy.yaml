@@ -16,6 +16,11 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "trivium.selector" . | nindent 14 }}
+    - ports:
+        - port: {{ include "trivium.httpPort" . }}
+      from:
+        - podSelector:
+            matchLabels: {{- include "trivium.shrinkSelector" . | nindent 14 }}
     {{- range $peers, $group := dict "clients" (omit $ports "http" "https") "http" (pick $ports "http" "https") }}
     {{- /* A rule without ports would allow all of them. */}}
     {{- if $group }}

@@ -36,7 +36,7 @@ metadata:
 data:
   definitions.json: {{ $definitions | b64enc }}
 {{- end }}
-{{- if and (gt (int .Values.replicas) 1) (not .Values.cluster.existingSecret) }}
+{{- if not .Values.cluster.existingSecret }}
 {{- /* Upgrades keep the CA and existing certificates. The CA key is not mounted in pods. */}}
 {{- $oldCA := dig "data" dict (lookup "v1" "Secret" .Release.Namespace (print $name "-ca")) }}
 {{- $old := dig "data" dict (lookup "v1" "Secret" .Release.Namespace (print $name "-certs")) }}

@@ -8,7 +8,7 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "trivium.selector" . | nindent 4 }}
   ports:
-    {{- range $name, $port := include "trivium.ports" . | fromYaml }}
+    {{- range $name, $port := omit (include "trivium.ports" . | fromYaml) "kafka-external" }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}{{ if eq $name "https" }}, appProtocol: https{{ end }}}
     {{- end }}
 ---
@@ -47,7 +47,7 @@ spec:
   ports:
     - name: kafka
       port: {{ $port }}
-      targetPort: {{ include "trivium.externalKafkaPort" $ }}
+      targetPort: kafka-external
       {{- if eq $external.type "NodePort" }}
       nodePort: {{ $port }}
       {{- end }}

@@ -1,11 +1,13 @@
 {{- $name := include "trivium.name" . }}
-{{- $clustered := gt (int .Values.replicas) 1 }}
 {{- $scheme := include "trivium.scheme" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "trivium.labels" . | nindent 4 }}
+  annotations:
+    # The size of the cluster, which `kubectl scale` does not change; see shrink.yaml.
+    trivium-mq.github.io/replicas: {{ .Values.replicas | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
@@ -20,7 +22,10 @@ spec:
     metadata:
       labels: {{- include "trivium.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ print (include "trivium.config" .) .Values.definitions.json (include "trivium.createsMonitoringUser" .) | sha256sum }}
+        {{- /* The seeds depend on the number of replicas, and a running node does not need them. */}}
+        {{- $config := include "trivium.config" . | fromYaml }}
+        {{- $_ := unset $config.cluster "join" }}
+        checksum/config: {{ print (toYaml $config) .Values.definitions.json (include "trivium.createsMonitoringUser" .) | sha256sum }}
         {{- $scrape := dict "prometheus.io/scrape" (not .Values.serviceMonitor.enabled | toString) "prometheus.io/scheme" $scheme "prometheus.io/port" (include "trivium.httpPort" .) }}
         {{- mergeOverwrite $scrape .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
@@ -53,25 +58,17 @@ spec:
           labelSelector:
             matchLabels: {{- include "trivium.selector" . | nindent 14 }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- if .Values.restore.backup }}
       initContainers:
         - name: restore
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "trivium.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [restore, --config, /etc/trivium/config/trivium.yaml, --if-empty, {{ if .Values.restore.acceptLoss }}--accept-loss, {{ end }}--backup, {{ .Values.restore.backup | quote }}]
           envFrom: {{ include "trivium.envFrom" . }}
           env: {{- toYaml .Values.extraEnv | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/trivium}
             - {name: config, mountPath: /etc/trivium/config}
@@ -81,7 +78,7 @@ spec:
       {{- end }}
       containers:
         - name: trivium
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "trivium.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve]
           envFrom: {{ include "trivium.envFrom" . }}
@@ -91,16 +88,19 @@ spec:
             - name: TRIVIUM_ADMIN_PASSWORD
               valueFrom:
                 secretKeyRef:
-                  name: {{ .Values.admin.existingSecret | default (print $name "-admin") }}
+                  name: {{ include "trivium.adminSecret" . }}
                   key: password
-            {{- if $clustered }}
             - name: TRIVIUM_NODE_ID
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            # A removed node stays out while its pod exists, and joins again in a new pod.
+            - name: TRIVIUM_CLUSTER_INSTANCE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.uid
             - name: TRIVIUM_CLUSTER_ADVERTISE
               value: {{ $name }}-$(TRIVIUM_NODE_ID).{{ include "trivium.domain" . }}:7420
-            {{- end }}
             {{- if .Values.zones.enabled }}
             - name: TRIVIUM_NODE_ZONE
               valueFrom:
@@ -108,8 +108,8 @@ spec:
                   fieldPath: {{ .Values.zones.fieldPath | default "metadata.labels['topology.kubernetes.io/zone']" }}
             {{- end }}
             {{- with .Values.externalKafka.address }}
-            - name: TRIVIUM_KAFKA_{{ if eq (include "trivium.externalKafkaPort" $) "kafka-tls" }}TLS_{{ end }}ADVERTISE
-              value: {{ replace "{id}" (ternary "$(TRIVIUM_NODE_ID)" "1" $clustered) . | quote }}
+            - name: TRIVIUM_KAFKA_EXTERNAL_ADVERTISE
+              value: {{ replace "{id}" "$(TRIVIUM_NODE_ID)" . | quote }}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -124,19 +124,14 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/trivium}
             - {name: config, mountPath: /etc/trivium/config}
-            {{- if $clustered }}
             # The Secret has the keys of all nodes, so only this node's files are mounted.
             - {name: certs, mountPath: /etc/trivium/certs/ca.pem, subPath: ca.pem}
             - {name: certs, mountPath: /etc/trivium/certs/node.pem, subPathExpr: $(TRIVIUM_NODE_ID).pem}
             - {name: certs, mountPath: /etc/trivium/certs/node-key.pem, subPathExpr: $(TRIVIUM_NODE_ID)-key.pem}
-            {{- end }}
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /etc/trivium/tls}
             {{- end }}
@@ -149,10 +144,8 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
-        {{- if $clustered }}
         - name: certs
           secret: {secretName: {{ .Values.cluster.existingSecret | default (print $name "-certs") }}, defaultMode: 0440}
-        {{- end }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: {secretName: {{ . }}, defaultMode: 0440}
@@ -175,7 +168,7 @@ spec:
         resources:
           requests:
             storage: {{ .Values.persistence.size }}
-{{- if $clustered }}
+{{- if gt (int .Values.replicas) 1 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -4,7 +4,7 @@
 {{- $ports := include "trivium.ports" . | fromYaml }}
 {{- $scheme := include "trivium.scheme" . }}
 
-{{- if eq $replicas 2 }}
+{{- if or (lt $replicas 1) (eq $replicas 2) }}
 {{- fail "replicas must be 1 or at least 3: two nodes tolerate no failure" }}
 {{- end }}
 {{- if and .Values.restore.backup (gt $replicas 1) }}
@@ -47,7 +47,7 @@
 {{- if and (gt $replicas 1) (not (contains "{id}" .)) }}
 {{- fail "externalKafka.address must contain {id}, because each node needs its own address" }}
 {{- end }}
-{{- if not (hasKey $ports (include "trivium.externalKafkaPort" $)) }}
-{{- fail "externalKafka.address needs a Kafka listener" }}
+{{- if not (hasKey $ports "kafka-external") }}
+{{- fail "externalKafka.address needs config.kafka.external_listen" }}
 {{- end }}
 {{- end }}
