@@ -146,7 +146,10 @@ func testChartGrowsFromOneNode(t *testing.T) {
 	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 3"), in.kubectl("rollout status statefulset/trivium"))
 	in.wantSize(t, 3)
 
-	underLedger(t, "shrink to 1", only, func(t *testing.T) { in.resize(t, 1) })
+	underLedger(t, "shrink to 1", only, func(t *testing.T) {
+		sh(t, "%s --force-conflicts", in.upgrade("replicas=1")) // kubectl scale has taken over the field
+		in.wantSize(t, 1)
+	})
 	checkBacklog(t, only[0], "one")
 	checkBacklog(t, only[0], "three")
 }
