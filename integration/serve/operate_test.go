@@ -90,6 +90,7 @@ func TestCommandsFindTheLocalNode(t *testing.T) {
 
 	t.Setenv("TRIVIUM_HTTP_LISTEN", strings.Replace(b.HTTP, "127.0.0.1", "0.0.0.0", 1))
 	harness.ExpectOutput(t, 0, []string{"health"}, "ok")
+	harness.ExpectOutput(t, 0, []string{"cluster", "status"}, "ready")
 	harness.ExpectOutput(t, 0, []string{"queue", "declare", "jobs"})
 	harness.ExpectOutput(t, 0, []string{"pub", "--server", b.AMQP, "jobs", "hello"})
 

@@ -66,13 +66,18 @@ func (a *app) clusterCommand() *cobra.Command {
 func (a *app) clusterStatus() *cobra.Command {
 	var wait bool
 	cmd := a.verb("status", "Show the nodes and Raft groups", 0, 0, func(c *client, _ []string) error {
-		if wait {
-			if err := awaitHealthy(c); err != nil {
-				return err
-			}
-		}
 		var raw json.RawMessage
-		if err := c.get("cluster", &raw); err != nil {
+		var err error
+		if wait {
+			err = awaitHealthy(c)
+		}
+		if err == nil {
+			err = c.get("cluster", &raw)
+		}
+		if isNotFound(err) {
+			return a.printSingleNode(c, err)
+		}
+		if err != nil {
 			return err
 		}
 		print := a.printCluster
@@ -86,6 +91,17 @@ func (a *app) clusterStatus() *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until every group has a leader and its replicas, and all nodes are reachable and caught up")
 	return cmd
+}
+
+// printSingleNode prints the status of a node without a cluster listener. It returns notFound if the URL
+// does not lead to a node at all.
+func (a *app) printSingleNode(c *client, notFound error) error {
+	if err := c.get("health/checks/is-in-service", nil); isNotFound(err) {
+		return notFound
+	} else if err != nil {
+		return err
+	}
+	return a.printOne(json.RawMessage(`{"state": "ready", "clustering": "disabled: the node was started without --cluster"}`))
 }
 
 // checkQuorum returns an error if the queried node cannot reach a majority of the voters
