@@ -142,13 +142,13 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	switch {
 	case err != nil || resp.Ended:
 	case state.ProcessSlow(id):
-		if c.sync(ctx, c.registered.Load()) == nil {
+		if c.AwaitComplete(ctx, c.registered.Load()) == nil {
 			c.lease.stayAvailable(start)
 			c.lease.catchUps.add(catchUp{round: round, revision: resp.Progress.GetRevision()})
 			c.lease.applied(c.State().Revision())
 		}
 	case c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil:
-	case c.sync(ctx, c.registered.Load()) != nil: // the other nodes must know a process that has clients
+	case c.AwaitComplete(ctx, c.registered.Load()) != nil: // the other nodes must know a process that has clients
 	case sole && !state.LeaseLost(id):
 		c.lease.extend(id, forever)
 		return soleRenewal, false

@@ -66,7 +66,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 			return 0, err
 		}
 		if len(tx.ops) == 0 {
-			return tx.State.Revision(), c.sync(ctx, min(cmp.Or(tx.found, math.MaxUint64), tx.State.Revision()))
+			return tx.State.Revision(), c.AwaitComplete(ctx, min(cmp.Or(tx.found, math.MaxUint64), tx.State.Revision()))
 		}
 		if !locked {
 			release, waited, err := c.locks.acquire(ctx, tx.locks)
@@ -142,7 +142,7 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 	}
 	// The response may be to a repeated request, so only the replica knows the outcome.
 	res, err = tracker.Result()
-	if res != nil && sync && c.sync(ctx, res.Revision) != nil {
+	if res != nil && sync && c.AwaitComplete(ctx, res.Revision) != nil {
 		return nil, nil, errUnconfirmed
 	}
 	return res, resp.Refused.Err(), err
@@ -153,8 +153,9 @@ var (
 	errUnconfirmed = kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the catalog; the change may still be applied")
 )
 
-// sync waits until every process with a lease has applied a revision.
-func (c *Client) sync(ctx context.Context, revision uint64) error {
+// AwaitComplete waits until every process with a lease has applied a revision. The error is
+// CodeUnavailable.
+func (c *Client) AwaitComplete(ctx context.Context, revision uint64) error {
 	if revision <= c.synced.Load() {
 		return nil
 	}

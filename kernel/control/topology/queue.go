@@ -68,10 +68,15 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 	}
 	err = c.call(func(ctx context.Context) error {
 		addr, err := c.Address(name)
-		if err == nil {
-			info, err = c.queueInfo(ctx, name, addr)
+		if err != nil {
+			return err
 		}
-		return err
+		info, err = c.queueInfo(ctx, name, addr)
+		if err != nil {
+			return err
+		}
+		// The declaration may still be in progress. No node may report the queue as missing afterwards.
+		return c.s.cfg.Controller.AwaitComplete(ctx, c.s.recent.revision(groupKey(addr)))
 	})
 	return info, err
 }

@@ -75,10 +75,14 @@ func (r *recentChanges) watch(_, after *catalog.State, changes []catalog.Op) {
 
 // found declares that a change has found these objects as it wants them; see controller.Tx.Found.
 func (ch *change) found(keys ...objectKey) {
-	r := &ch.s.recent
+	for _, key := range keys {
+		ch.tx.Found(ch.s.recent.revision(key))
+	}
+}
+
+// revision returns a revision that includes the last write of an object.
+func (r *recentChanges) revision(key objectKey) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, key := range keys {
-		ch.tx.Found(max(r.floor, r.revisions[key]))
-	}
+	return max(r.floor, r.revisions[key])
 }
