@@ -182,7 +182,7 @@ func checkDelays(t *testing.T, c *harness.Cluster, lease time.Duration, name str
 		})
 	}
 	harness.Wait(t, recoveryTimeout, "the new queue is committed", func() bool {
-		_, err := channel().QueueDeclarePassive("new-"+name, true, false, false, false, nil)
+		_, _, err := channel().Get("new-"+name, true) // a passive declare would wait for the failed node
 		return err == nil
 	})
 	harness.Must(t, redeclare(redeclarer))

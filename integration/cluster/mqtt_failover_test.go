@@ -349,11 +349,11 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	five, old := subscribeV5(t, last), subscribe311(t, last)
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	p, broken, err := dialMQTT(ctx, last, "work/9/1", nil)
-	harness.Must(t, err)
-	defer leave(p)
 	// The broker holds a publish for this long before it refuses it.
 	const leaderWait = 30 * time.Second
+	p, broken, err := dialMQTT(ctx, last, "work/9/1", func(c *paho.ClientConfig) { c.PacketTimeout = leaderWait + recoveryTimeout })
+	harness.Must(t, err)
+	defer leave(p)
 	publish := func(n int) error {
 		try, cancel := context.WithTimeout(ctx, leaderWait+recoveryTimeout)
 		defer cancel()
