@@ -1,0 +1,230 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// minGain is the least by which a change must lower the excess. It is that of a node 5 % above its limit.
+const minGain = 0.05 * 0.05
+
+// Change is a change of one data group that is made while no other is in progress.
+type Change struct {
+	// The step names nodes by their Raft IDs.
+	kernel.RebalanceStep
+	Replicas []string // after a move
+	Units    []Unit   // those that a split takes from the group
+}
+
+// Next returns the next throttled change. Unless byLoad is set, that is only the deletion of an unused
+// group, or a move that evens out the numbers of replicas. ok is false if the cluster is at rest.
+// There is no change unless all nodes are up and all groups are settled and measured.
+func (p *Planner) Next(byLoad bool) (_ Change, ok bool) {
+	p.takeCensus()
+	unsettled := func(g *Group) bool { return !g.Deleted() && (!p.movable(g) || g.Unmeasured) }
+	if p.Paused || len(p.up) < len(p.Nodes) || slices.ContainsFunc(p.Groups, unsettled) {
+		return Change{}, false
+	}
+	if byLoad {
+		// A group that is too large for any node is split before it is copied.
+		fits := func(g *Group) bool { return g.Load[kernel.LoadBytes] <= p.led.limit[kernel.LoadBytes] }
+		if m := p.bestLoadMove(fits); m.group != nil {
+			return m.change(), true
+		}
+		if c, ok := p.bestSplit(); ok {
+			return c, true
+		}
+		if m := p.bestLoadMove(func(*Group) bool { return true }); m.group != nil {
+			return m.change(), true
+		}
+	}
+	if g := p.unusedGroup(); g != nil {
+		return Change{RebalanceStep: kernel.RebalanceStep{Kind: kernel.RebalanceDelete, Group: g.ID}}, true
+	}
+	if m := p.bestCountMove(func(*Group) bool { return true }); m.group != nil {
+		return m.change(), true
+	}
+	return Change{}, false
+}
+
+// change describes a move that has not been made.
+func (m move) change() Change {
+	g := m.group
+	step := kernel.RebalanceStep{Kind: kernel.RebalanceReplica, Group: g.ID, Load: g.Load}
+	step.From, step.To = m.copies()
+	if m.replicas[0] != g.Replicas[0] {
+		step.Leader = m.replicas[0]
+	}
+	if step.To == "" {
+		step.Kind, step.From, step.To = kernel.RebalanceLeader, g.Replicas[0], m.replicas[0]
+	}
+	return Change{RebalanceStep: step, Replicas: m.replicas}
+}
+
+// unusedGroup returns a group that can be deleted, or nil. The cluster keeps its minimum number of
+// groups, and each node keeps one to lead, which takes new topics.
+func (p *Planner) unusedGroup() *Group {
+	surplus := p.sharedGroups() > cmp.Or(p.Count, len(p.up))
+	for _, g := range slices.Backward(p.Groups) {
+		if g.Unused && g.Ready && !g.Pinned && (g.Dedicated || surplus && p.member(g.Replicas[0]).leaders > 1) {
+			return g
+		}
+	}
+	return nil
+}
+
+// choice is the best of the moves that it has been offered.
+type choice struct {
+	move
+	gain  float64
+	score float64 // the gain, lessened by the cost of copying
+	count int     // replicas of the node that gets one, less those of the node that loses one
+}
+
+// offer keeps m if it gains enough and is better than the choice so far.
+func (p *Planner) offer(best *choice, m move) {
+	c := choice{move: m, gain: p.gain(m)}
+	if c.gain < minGain {
+		return
+	}
+	c.score = c.gain
+	if from, to := m.copies(); to != "" {
+		c.score /= 1.1 + m.group.Load[kernel.LoadBytes]/p.led.scale[kernel.LoadBytes]
+		c.count = p.member(to).replicas - p.member(from).replicas
+	}
+	if best.group == nil || c.score > best.score+negligible || c.score > best.score-negligible && c.count < best.count {
+		*best = c
+	}
+}
+
+// mayReplace reports whether a node can take the place of a group's replica i.
+func (p *Planner) mayReplace(g *Group, i int, to *member) bool {
+	from := g.Replicas[i]
+	return !to.Low && !slices.Contains(g.Replicas, to.ID) && p.inZone(g, to.Zone, from) <= p.neighbors(g, from)
+}
+
+// offerLeader offers the moves that make a node the preferred leader of g. Unless mayCopy is set, the
+// node must have a replica.
+func (p *Planner) offerLeader(best *choice, g *Group, to *member, mayCopy bool) {
+	if to.Low || to.Slow || g.Pinned {
+		return
+	}
+	for i, id := range g.Replicas {
+		switch {
+		case id == to.ID && i > 0:
+			p.offer(best, move{g, ledBy(g.Replicas, i)})
+		case mayCopy && p.mayReplace(g, i, to):
+			p.offer(best, move{g, ledBy(replaced(g.Replicas, i, to.ID), i)})
+		}
+	}
+}
+
+// offerMoves offers the moves that relieve the node of a group's replica i.
+func (p *Planner) offerMoves(best *choice, g *Group, i int, mayCopy bool) {
+	from := p.member(g.Replicas[i])
+	storesLess := mayCopy && p.storedChange(from, g, -1) < 0
+	leadsLess := i == 0 && p.ledChange(from, g, -1) < 0
+	for _, to := range p.up {
+		switch {
+		case leadsLess || storesLess && i == 0:
+			p.offerLeader(best, g, to, mayCopy)
+		case storesLess && p.mayReplace(g, i, to):
+			p.offer(best, move{g, replaced(g.Replicas, i, to.ID)})
+		}
+	}
+}
+
+// bestLoadMove returns the best move for the node with the highest excess that has one. It copies only
+// groups that mayCopy accepts.
+func (p *Planner) bestLoadMove(mayCopy func(*Group) bool) move {
+	for _, from := range p.overloaded(func(m *member) float64 { return p.ledExcess(m) + p.stored.excess(m.stored) }) {
+		var best choice
+		for _, g := range p.Groups {
+			i := slices.Index(g.Replicas, from.ID)
+			if i < 0 || g.Resting {
+				continue
+			}
+			p.offerMoves(&best, g, i, mayCopy(g))
+		}
+		if best.group != nil {
+			return best.move
+		}
+	}
+	return move{}
+}
+
+// overloaded returns the nodes whose excess allows a change, highest first.
+func (p *Planner) overloaded(excess func(*member) float64) (list []*member) {
+	of := map[*member]float64{}
+	for _, m := range p.up {
+		of[m] = excess(m)
+		if of[m] >= minGain {
+			list = append(list, m)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b *member) int { return highestFirst(of[a], of[b]) })
+	return list
+}
+
+// highestFirst orders two excesses or gains. It ignores rounding errors, which depend on the order of maps.
+func highestFirst(a, b float64) int {
+	if max(a-b, b-a) < negligible {
+		return 0
+	}
+	return cmp.Compare(b, a)
+}
+
+// Apply changes the planner's groups as if a change of Next had been carried out.
+func (p *Planner) Apply(c Change) {
+	g := p.Groups[slices.IndexFunc(p.Groups, func(g *Group) bool { return g.ID == c.Group })]
+	switch c.Kind {
+	case kernel.RebalanceDelete:
+		g.Ready, g.Replicas, g.Voters = false, nil, nil
+	case kernel.RebalanceSplit:
+		p.Groups = append(p.Groups, g.split(c.NewGroup, c.Units))
+	default:
+		g.Replicas, g.Voters = c.Replicas, c.Replicas
+	}
+}
+
+// Preview returns the changes that bring the cluster to rest if its load stays as it is, but at most
+// limit. It leaves the groups as they would be afterwards.
+func (p *Planner) Preview(limit int) (changes []Change) {
+	for len(changes) < limit {
+		changes = append(changes, p.previewPlan()...)
+		c, ok := p.Next(true)
+		if !ok {
+			break
+		}
+		p.Apply(c)
+		changes = append(changes, c)
+	}
+	return changes[:min(len(changes), limit)]
+}
+
+// previewPlan repeats Plan, lets the Raft groups follow, and returns the moves of one replica or leader.
+func (p *Planner) previewPlan() (changes []Change) {
+	for {
+		before := map[uint32]catalog.DataGroup{}
+		for _, g := range p.Groups {
+			before[g.ID] = g.DataGroup
+			if g.Voters != nil || !g.Ready {
+				g.Voters, g.Pending = g.Replicas, false
+			}
+		}
+		changed := p.Plan()
+		if len(changed) == 0 {
+			return changes
+		}
+		for _, g := range p.Groups {
+			old := *g
+			old.DataGroup = before[g.ID]
+			if old.Ready && len(old.Replicas) == len(g.Replicas) && !slices.Equal(old.Replicas, g.Replicas) {
+				changes = append(changes, move{&old, g.Replicas}.change())
+			}
+		}
+	}
+}
