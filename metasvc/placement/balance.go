@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // minGain is the least by which a change must lower the excess. It is that of a node 5 % above its limit.
@@ -64,12 +63,16 @@ func (m move) change() Change {
 	return Change{RebalanceStep: step, Replicas: m.replicas}
 }
 
-// unusedGroup returns a group that can be deleted, or nil. The cluster keeps its minimum number of
-// groups, and each node keeps one to lead, which takes new topics.
+// MayDelete reports whether the cluster keeps its minimum number of groups without g.
+func (p *Planner) MayDelete(g *Group) bool {
+	return g.Ready && !g.Pinned && (g.Dedicated || p.sharedGroups() > cmp.Or(p.Count, len(p.Nodes)))
+}
+
+// unusedGroup returns a group that can be deleted, or nil. Each node keeps one to lead, which takes
+// new topics.
 func (p *Planner) unusedGroup() *Group {
-	surplus := p.sharedGroups() > cmp.Or(p.Count, len(p.up))
 	for _, g := range slices.Backward(p.Groups) {
-		if g.Unused && g.Ready && !g.Pinned && (g.Dedicated || surplus && p.member(g.Replicas[0]).leaders > 1) {
+		if g.Unused && p.MayDelete(g) && (g.Dedicated || p.member(g.Replicas[0]).leaders > 1) {
 			return g
 		}
 	}
@@ -142,12 +145,10 @@ func (p *Planner) offerMoves(best *choice, g *Group, i int, mayCopy bool) {
 func (p *Planner) bestLoadMove(mayCopy func(*Group) bool) move {
 	for _, from := range p.overloaded(func(m *member) float64 { return p.ledExcess(m) + p.stored.excess(m.stored) }) {
 		var best choice
-		for _, g := range p.Groups {
-			i := slices.Index(g.Replicas, from.ID)
-			if i < 0 || g.Resting {
-				continue
+		for _, g := range from.sortedGroups() {
+			if !g.Resting {
+				p.offerMoves(&best, g, slices.Index(g.Replicas, from.ID), mayCopy(g))
 			}
-			p.offerMoves(&best, g, i, mayCopy(g))
 		}
 		if best.group != nil {
 			return best.move
@@ -190,12 +191,17 @@ func (p *Planner) Apply(c Change) {
 	}
 }
 
-// Preview returns the changes that bring the cluster to rest if its load stays as it is, but at most
-// limit. It leaves the groups as they would be afterwards.
-func (p *Planner) Preview(limit int) (changes []Change) {
+// Preview returns the changes that undo the pins and bring the cluster to rest if its load stays as it
+// is, but at most limit. It ignores Paused, and balances by load if byLoad is set or the load is
+// uneven. It leaves the groups as they would be afterwards.
+func (p *Planner) Preview(limit int, byLoad bool) (changes []Change) {
+	p.Paused = false
+	changes = p.moves(p.Unpin)
 	for len(changes) < limit {
-		changes = append(changes, p.previewPlan()...)
-		c, ok := p.Next(true)
+		changes = append(changes, p.moves(p.followPlan)...)
+		uneven := p.Imbalance()
+		byLoad = byLoad || uneven.Any || uneven.Partitions > 0
+		c, ok := p.Next(byLoad)
 		if !ok {
 			break
 		}
@@ -205,26 +211,28 @@ func (p *Planner) Preview(limit int) (changes []Change) {
 	return changes[:min(len(changes), limit)]
 }
 
-// previewPlan repeats Plan, lets the Raft groups follow, and returns the moves of one replica or leader.
-func (p *Planner) previewPlan() (changes []Change) {
-	for {
-		before := map[uint32]catalog.DataGroup{}
+// followPlan repeats Plan, and lets the Raft groups follow, until nothing changes.
+func (p *Planner) followPlan() {
+	for changed := true; changed; {
 		for _, g := range p.Groups {
-			before[g.ID] = g.DataGroup
-			if g.Voters != nil || !g.Ready {
-				g.Voters, g.Pending = g.Replicas, false
-			}
+			g.Voters, g.Pending = g.Replicas, false
 		}
-		changed := p.Plan()
-		if len(changed) == 0 {
-			return changes
-		}
-		for _, g := range p.Groups {
-			old := *g
-			old.DataGroup = before[g.ID]
-			if old.Ready && len(old.Replicas) == len(g.Replicas) && !slices.Equal(old.Replicas, g.Replicas) {
-				changes = append(changes, move{&old, g.Replicas}.change())
-			}
+		changed = len(p.Plan()) > 0
+	}
+}
+
+// moves calls change, and returns a move for each group to which it gave another replica or leader.
+func (p *Planner) moves(change func()) (changes []Change) {
+	var before []Group
+	for _, g := range p.Groups {
+		before = append(before, *g)
+	}
+	change()
+	for i := range before {
+		old, now := &before[i], p.Groups[i].Replicas
+		if len(old.Replicas) == len(now) && !slices.Equal(old.Replicas, now) {
+			changes = append(changes, move{old, now}.change())
 		}
 	}
+	return changes
 }

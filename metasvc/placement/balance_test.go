@@ -73,12 +73,19 @@ func (p *Planner) rest(t *testing.T) (changes []Change) {
 		return n
 	}
 	before := countUnits()
-	for len(changes) < 30*len(p.Nodes) {
-		p.converge(t)
+	for changed := false; len(changes) < 30*len(p.Nodes); {
+		if !changed || len(changes)%(1+len(p.Nodes)/4) == 0 { // Plan takes most of the time in a large cluster
+			p.converge(t)
+		}
 		for _, g := range p.Groups {
 			g.Unused = g.ID != 1 && g.Load == kernel.Load{}
 		}
 		c, ok := p.Next(true)
+		if !ok && changed {
+			changed = false
+			continue
+		}
+		changed = true
 		if !ok {
 			if after := countUnits(); after != before {
 				t.Fatalf("the groups have %d units, want %d", after, before)
@@ -259,9 +266,9 @@ func TestNewlySpreadTopicGetsDifferentLeaders(t *testing.T) {
 
 func TestOnlyRepairGoesOnWhileBalancingIsStopped(t *testing.T) {
 	for name, stop := range map[string]func(*Planner){
-		"paused":             func(p *Planner) { p.Paused = true },
-		"a node is down":     func(p *Planner) { p.Nodes[5].State = Down },
-		"a load is unknown":  func(p *Planner) { p.Groups[0].Unmeasured = true },
+		"paused":            func(p *Planner) { p.Paused = true },
+		"a node is down":    func(p *Planner) { p.Nodes[5].State = Down },
+		"a load is unknown": func(p *Planner) { p.Groups[0].Unmeasured = true },
 	} {
 		p := newTestPlanner(0, 3)
 		p.store(0, queues(36, 1))
@@ -322,7 +329,7 @@ func TestPreviewIsRepeatable(t *testing.T) {
 		p := newTestPlanner(0, 3)
 		p.store(0, queues(100, 1), partitions(0, 12), partitions(1, 7), slots("/", 1500))
 		p.grow(9)
-		changes := p.Preview(1000)
+		changes := p.Preview(1000, false)
 		p.checkEven(t, 1.35)
 		return changes
 	}

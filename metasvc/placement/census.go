@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -42,6 +43,12 @@ type member struct {
 	replicas, leaders, pinned int
 	led, stored               kernel.Load
 	spread                    map[kernel.TopicID]int // led partitions
+	groups                    []*Group               // of which it has a replica, in any order
+}
+
+// sortedGroups returns a copy of groups, by ID.
+func (m *member) sortedGroups() []*Group {
+	return slices.SortedFunc(slices.Values(m.groups), func(a, b *Group) int { return cmp.Compare(a.ID, b.ID) })
 }
 
 // limits turns a node's load into its excess: the sum, over the kinds of load, of the squared
@@ -128,6 +135,11 @@ func (c *census) count(g *Group, sign int) {
 	for i, id := range g.Replicas {
 		m := c.member(id)
 		m.replicas += sign
+		if sign > 0 {
+			m.groups = append(m.groups, g)
+		} else {
+			m.groups = slices.DeleteFunc(m.groups, func(other *Group) bool { return other == g })
+		}
 		m.stored = m.stored.Plus(Stored(load))
 		switch {
 		case i > 0:
@@ -247,4 +259,21 @@ func (p *Planner) Imbalance() (out Imbalance) {
 		}
 	}
 	return out
+}
+
+// Idle reports whether all groups are measured, and their load is too low for any Imbalance.
+func (p *Planner) Idle() bool {
+	var total kernel.Load
+	for _, g := range p.Groups {
+		if g.Unmeasured || len(g.Spread) > 0 {
+			return false
+		}
+		total = total.Plus(g.Load)
+	}
+	for k := range total {
+		if total[k] > startFloors*floors[k] {
+			return false
+		}
+	}
+	return true
 }

@@ -80,8 +80,13 @@ func (p *Planner) moveLeader() bool {
 		return false
 	}
 	fewest := slices.MinFunc(p.up, func(a, b *member) int { return a.leaders - b.leaders }).leaders
-	for _, n := range p.up {
-		if n.leaders >= fewest+2 && p.passLeader(n.ID, n.leaders-2, map[string]bool{n.ID: true}) {
+	seen := map[string]bool{} // a search that has failed would fail for a node with fewer leaders too
+	for _, n := range slices.SortedStableFunc(slices.Values(p.up), func(a, b *member) int { return b.leaders - a.leaders }) {
+		if n.leaders < fewest+2 || seen[n.ID] {
+			continue
+		}
+		seen[n.ID] = true
+		if p.passLeader(n.ID, n.leaders-2, seen) {
 			return true
 		}
 	}
@@ -91,7 +96,7 @@ func (p *Planner) moveLeader() bool {
 // passLeader searches for a chain of groups from a node to one with at most limit
 // leaderships, and shifts each group's preference along it. No link of the chain raises the excess.
 func (p *Planner) passLeader(from string, limit int, seen map[string]bool) bool {
-	led := slices.DeleteFunc(slices.Clone(p.Groups), func(g *Group) bool { return len(g.Replicas) == 0 || g.Replicas[0] != from || g.Pinned })
+	led := slices.DeleteFunc(p.member(from).sortedGroups(), func(g *Group) bool { return g.Replicas[0] != from || g.Pinned })
 	for _, direct := range []bool{true, false} {
 		for _, g := range slices.Backward(led) { // newer groups hold less data
 			before := g.Replicas

@@ -90,8 +90,8 @@ func (p *Planner) bestSplit() (_ Change, ok bool) {
 	for _, from := range p.overloaded(p.ledExcess) {
 		var best choice
 		var source *Group
-		for _, g := range p.Groups {
-			if g.Deleted() || g.Replicas[0] != from.ID || g.Pinned || g.Resting || groups >= limit && !p.crowded(from, g) {
+		for _, g := range from.sortedGroups() {
+			if g.Replicas[0] != from.ID || g.Pinned || g.Resting || groups >= limit && !p.crowded(from, g) {
 				continue
 			}
 			if c := p.bestSplitOf(g, from); c.group != nil && highestFirst(c.gain, best.gain) < 0 {

@@ -14,7 +14,7 @@ import (
 const SlotCount = 256
 
 // slotSize is the length of one slot in Slots.
-const slotSize = 8
+const slotSize = catalog.SlotSize
 
 // SlotOf returns the slot of a client ID. Stored sessions depend on it, so it must not change.
 func SlotOf(clientID string) int { return int(xxhash.Sum64String(clientID) % SlotCount) }
@@ -32,7 +32,7 @@ func NewSlots(groups []uint32) Slots {
 	return s
 }
 
-func slotsKey(tenant string) string { return "slots/" + tenant }
+func slotsKey(tenant string) string { return catalog.SlotsPrefix + tenant }
 
 // SlotsOf returns a tenant's slots, which must not be modified.
 func SlotsOf(s *catalog.State, tenant string) Slots {
@@ -47,15 +47,6 @@ func SetSlots(tenant string, s Slots) catalog.Op {
 
 // Group returns the data group of a slot.
 func (s Slots) Group(slot int) uint32 { return binary.BigEndian.Uint32(s[slot*slotSize:]) }
-
-// Version returns a number that grows whenever a slot is moved.
-func (s Slots) Version(slot int) uint32 { return binary.BigEndian.Uint32(s[slot*slotSize+4:]) }
-
-// Move sets the data group and the version of a slot.
-func (s Slots) Move(slot int, group, version uint32) {
-	binary.BigEndian.PutUint32(s[slot*slotSize:], group)
-	binary.BigEndian.PutUint32(s[slot*slotSize+4:], version)
-}
 
 // SessionGroup returns the data group that stores the session of a client ID. ok is false before
 // the tenant's first session.
