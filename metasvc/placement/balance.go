@@ -7,8 +7,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// minGain is the least by which a change must lower the excess. It is that of a node 5 % above its limit.
-const minGain = 0.05 * 0.05
+const (
+	// minGain is the least by which a change must lower the excess. It is that of a node 5 % above its limit.
+	minGain = 0.05 * 0.05
+	// maxPassedOn is the largest part of its leader's excess that a group may pass on to the next one.
+	// It keeps a group that is too large for any node from going round.
+	maxPassedOn = 0.7
+)
 
 // Change is a change of one data group that is made while no other is in progress.
 type Change struct {
@@ -115,6 +120,9 @@ func (p *Planner) offerLeader(best *choice, g *Group, to *member, mayCopy bool) 
 	if to.Low || to.Slow || g.Pinned {
 		return
 	}
+	if p.ledChange(to, g, 1) > -maxPassedOn*p.ledChange(p.member(g.Replicas[0]), g, -1) {
+		return
+	}
 	for i, id := range g.Replicas {
 		switch {
 		case id == to.ID && i > 0:
@@ -128,13 +136,16 @@ func (p *Planner) offerLeader(best *choice, g *Group, to *member, mayCopy bool) 
 // offerMoves offers the moves that relieve the node of a group's replica i.
 func (p *Planner) offerMoves(best *choice, g *Group, i int, mayCopy bool) {
 	from := p.member(g.Replicas[i])
-	storesLess := mayCopy && p.storedChange(from, g, -1) < 0
-	leadsLess := i == 0 && p.ledChange(from, g, -1) < 0
+	storesLess := mayCopy && -p.storedChange(from, g, -1) >= minGain
+	leadsLess := i == 0 && -p.ledChange(from, g, -1) >= minGain
+	if !storesLess && !leadsLess {
+		return
+	}
 	for _, to := range p.up {
 		switch {
-		case leadsLess || storesLess && i == 0:
+		case i == 0:
 			p.offerLeader(best, g, to, mayCopy)
-		case storesLess && p.mayReplace(g, i, to):
+		case p.mayReplace(g, i, to):
 			p.offer(best, move{g, replaced(g.Replicas, i, to.ID)})
 		}
 	}

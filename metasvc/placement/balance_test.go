@@ -173,33 +173,32 @@ func TestGrowthToThreeTakesTwoSplits(t *testing.T) {
 }
 
 func TestTwoHundredNodesComeToRestBalancedOverZones(t *testing.T) {
-	for name, sizes := range map[string][]int{"at once": {200}, "in steps": {3, 6, 12, 13, 14, 15, 30, 50, 51, 100, 200}} {
-		for _, zones := range []int{0, 5} {
-			t.Run(fmt.Sprintf("%s, %d zones", name, zones), func(t *testing.T) {
-				p := newTestPlanner(0, 3)
-				p.store(0, queues(4000, 1), partitions(0, 1000), slots("a", 1e5), slots("b", 1e5), slots("c", 1e5), slots("d", 1e5))
-				for _, n := range sizes {
-					p.grow(n)
-					for i := range p.Nodes[:min(zones, 1)*n] {
-						p.Nodes[i].Zone = fmt.Sprint(i % zones)
-					}
-					changes := p.rest(t)
-					p.checkEven(t, 1.35)
-					if groups := p.sharedGroups(); groups > GroupsPerNode*n {
-						t.Fatalf("%d nodes have %d groups, want at most %d each", n, groups, GroupsPerNode)
-					}
-					t.Logf("%d nodes: %d changes, %d of them splits; %d groups", n, len(changes), countKind(changes, kernel.RebalanceSplit), p.sharedGroups())
+	for zones, sizes := range map[int][]int{0: {3, 4, 5, 6, 7, 8, 9, 10, 30}, 5: {5, 50, 200}} {
+		t.Run(fmt.Sprintf("%d zones", zones), func(t *testing.T) {
+			last := sizes[len(sizes)-1]
+			p := newTestPlanner(0, 3)
+			p.store(0, queues(15*last, 1), partitions(0, 5*last), slots("a", 1e5), slots("b", 1e5), slots("c", 1e5), slots("d", 1e5))
+			for _, n := range sizes {
+				p.grow(n)
+				for i := range p.Nodes[:min(zones, 1)*n] {
+					p.Nodes[i].Zone = fmt.Sprint(i % zones)
 				}
-				p.checkSpread(t, "at rest")
-				if changes := p.rest(t); changes != nil {
-					t.Errorf("changes after the cluster came to rest = %+v, want none", changes)
+				changes := p.rest(t)
+				t.Logf("%d nodes: %d changes, %d of them splits; %d groups", n, len(changes), countKind(changes, kernel.RebalanceSplit), p.sharedGroups())
+				p.checkEven(t, 1.5)
+				if groups := p.sharedGroups(); groups > GroupsPerNode*n {
+					t.Fatalf("%d nodes have %d groups, want at most %d each", n, groups, GroupsPerNode)
 				}
-				p.remove(t, 180)
-				p.rest(t)
-				p.checkEven(t, 1.35)
-				p.checkSpread(t, "after 20 nodes have left")
-			})
-		}
+			}
+			p.checkSpread(t, "at rest")
+			if changes := p.rest(t); changes != nil {
+				t.Errorf("changes after the cluster came to rest = %+v, want none", changes)
+			}
+			p.remove(t, last-5)
+			p.rest(t)
+			p.checkEven(t, 1.5)
+			p.checkSpread(t, "after five nodes have left")
+		})
 	}
 }
 

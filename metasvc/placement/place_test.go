@@ -25,7 +25,7 @@ func TestNewQueuesArePlacedByLoad(t *testing.T) {
 		"idle":                      {"abc", kernel.Load{}, []float64{20, 20, 20}},
 		"one leader has two groups": {"aab", kernel.Load{}, []float64{15, 15, 30}},
 		"beside many partitions":    {"abc", kernel.Load{kernel.LoadPartitions: 500}, []float64{20, 20, 20}},
-		"beside a high rate":        {"abc", kernel.Load{kernel.LoadMessageRate: 1e5}, []float64{18, 21, 21}},
+		"beside a high rate":        {"abc", kernel.Load{kernel.LoadMessageRate: 1e5}, []float64{19, 21, 20}},
 	} {
 		groups := groupsLedBy(c.leaders)
 		groups[0].Load = c.first
