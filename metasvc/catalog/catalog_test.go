@@ -157,8 +157,8 @@ func TestEndProcess(t *testing.T) {
 			t.Errorf("ProcessEnded(%d) = %v, want %v", id, got, want)
 		}
 	}
-	if got := s.WithCounts(FirstDataGroup, kernel.Load{})[kernel.LoadPartitions]; got != 1 {
-		t.Errorf("partitions of the first data group = %d, want 1", got)
+	if got := s.WithCounts(FirstDataGroup, kernel.Load{})[kernel.LoadQueues]; got != 1 {
+		t.Errorf("queues of the first data group = %v, want 1", got)
 	}
 	_, _, err = s.Apply([]Op{own})
 	wantCode(t, err, kernel.CodeNotFound)

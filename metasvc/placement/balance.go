@@ -136,16 +136,22 @@ func (p *Planner) offerLeader(best *choice, g *Group, to *member, mayCopy bool) 
 // offerMoves offers the moves that relieve the node of a group's replica i.
 func (p *Planner) offerMoves(best *choice, g *Group, i int, mayCopy bool) {
 	from := p.member(g.Replicas[i])
-	storesLess := mayCopy && -p.storedChange(from, g, -1) >= minGain
-	leadsLess := i == 0 && -p.ledChange(from, g, -1) >= minGain
-	if !storesLess && !leadsLess {
+	var led, stored float64 // by how much the node's excess would fall
+	if i == 0 {
+		led = -p.ledChange(from, g, -1)
+	}
+	if mayCopy {
+		stored = -p.storedChange(from, g, -1)
+	}
+	if led < minGain && stored < minGain {
 		return
 	}
 	for _, to := range p.up {
-		switch {
-		case i == 0:
+		// The first conditions only save most of the search.
+		if i == 0 && p.led.excess(to.led.Plus(g.Load))-p.led.excess(to.led) <= maxPassedOn*led {
 			p.offerLeader(best, g, to, mayCopy)
-		case p.mayReplace(g, i, to):
+		}
+		if i > 0 && p.storedChange(to, g, 1) < stored && p.mayReplace(g, i, to) {
 			p.offer(best, move{g, replaced(g.Replicas, i, to.ID)})
 		}
 	}
