@@ -118,6 +118,10 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 			res, err := b.Controller.Submit(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
 		},
+		Commit: func(ctx context.Context, ops ...catalog.Op) error {
+			_, err := b.Controller.Do(ctx, ops...)
+			return err
+		},
 	})
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{
@@ -161,7 +165,7 @@ func (b *Broker) startServices() {
 		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat),
 		PortClosed: n.PortClosed, Slow: n.SlowDisk, OnEnded: b.onEnded, Logger: b.log,
 	})
-	b.Groups = datagroup.New(datagroup.Config{Router: router, Epoch: n.Epoch, Discards: discards, Logger: b.log})
+	b.Groups = datagroup.New(datagroup.Config{Router: router, View: b.View, Epoch: n.Epoch, Discards: discards, Logger: b.log})
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,

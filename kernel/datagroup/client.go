@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -31,6 +32,8 @@ var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopp
 // Config holds the dependencies of a Client.
 type Config struct {
 	Router *rpc.Router
+	// View tells where splits have moved partitions. It may be nil.
+	View   *metacache.View
 	Logger zerolog.Logger
 	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
 	// may be nil.
@@ -51,6 +54,8 @@ type Client struct {
 	leaderWait time.Duration
 	// confirmWait is how long acks collect before the leader is asked whether they are committed.
 	confirmWait time.Duration
+
+	rerouting sync.Mutex // see reroute; acquired before group.mu
 
 	mu     sync.RWMutex
 	groups map[kernel.Location]*group
@@ -95,6 +100,7 @@ func (c *Client) group(loc kernel.Location) *group {
 	if g == nil {
 		maps.DeleteFunc(c.groups, func(_ kernel.Location, g *group) bool { return g.gone() })
 		g = &group{client: c, loc: loc, queue: appendQueue{base: 1, wake: make(chan struct{}, 1)}}
+		g.collected.Store(!c.maybeSplitOff(loc))
 		c.groups[loc] = g
 	}
 	return g
@@ -199,6 +205,10 @@ type group struct {
 
 	// direct is local while it is not paused and nothing is queued. Appends then call it if it is alone.
 	direct atomic.Pointer[server]
+	// collected is set once no other group has queued appends for this one; see collect.
+	collected atomic.Bool
+	// inboxesFollowed is set once awaitInboxConsumers has succeeded.
+	inboxesFollowed atomic.Bool
 	// calls is held for reading during each Append call of local.
 	calls sync.RWMutex
 

@@ -61,6 +61,9 @@ func (r *roster) await(ctx context.Context, stale func(*link) bool) bool {
 
 // awaitRejoins waits until all consumers have joined a leader, and reports false if ctx ends first.
 func (g *group) awaitRejoins(ctx context.Context, leader uint64) bool {
+	if !g.awaitInboxConsumers(ctx) {
+		return false
+	}
 	return g.consumers.await(ctx, func(l *link) bool { return l.leader != leader || l.ended() })
 }
 

@@ -134,6 +134,7 @@ type Node struct {
 	leaders   cluster.Leaders
 	budget    store.NodeBudget
 	diskState diskState
+	newGroups newGroups
 
 	storedVersion version.Number // the last that followVersion wrote
 
