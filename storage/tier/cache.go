@@ -138,7 +138,11 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 	}
 	for i := first; i <= last; i++ {
 		if b := c.blocks[blockID{o.key, i}]; b != nil && b.load == nil {
-			c.moveTo(to, b)
+			// A waiting reader must not renew the grace of its blocks: readers that each hold a part of
+			// what they need would fill the cache for ever.
+			if complete || b.list != to {
+				c.moveTo(to, b)
+			}
 			parts = append(parts, b.data)
 		}
 	}
@@ -146,8 +150,14 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 		return parts, nil
 	}
 	// A batch that is larger than the cache exceeds the limit, because it could not be read otherwise.
-	if c.makeRoom(c.absentBytes(o, first, last), max(c.limit, (last-first+1)*blockSize), unreadGrace) {
-		c.startLoads(o, first, last)
+	limit := max(c.limit, (last-first+1)*blockSize)
+	for need := c.absentBytes(o, first, last); c.makeRoom(need, limit, unreadGrace); {
+		absent := c.absentBytes(o, first, last) // more than need if the room was made within the range
+		if absent == need {
+			c.startLoads(o, first, last)
+			break
+		}
+		need = absent
 	}
 	for i := first; i <= last; i++ {
 		if b := c.blocks[blockID{o.key, i}]; b != nil && b.load != nil {
