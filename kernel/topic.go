@@ -135,7 +135,7 @@ type Topic struct {
 	Auto       bool     // created by a subscription, or left by a queue; deleted with its last group
 
 	// Spread holds the data group of each partition of a topic with placement=spread, and is
-	// nil for other topics. Such a topic has no share groups, which need a single leader.
+	// nil for other topics. Each of those groups runs the share groups for its own partitions.
 	Spread []uint32
 	// Log is set on a topic that was created as a topic, or kept as one when its queue was deleted.
 	// A queue declared on it cannot shorten its retention or delete it.
@@ -198,6 +198,12 @@ func (t *Topic) PartitionsAt(l Location) (indexes []int32) {
 		}
 	}
 	return indexes
+}
+
+// ErrNeedsOneLeader returns the CodePrecondition for a feature of a queue that a spread topic cannot have.
+func (t *Topic) ErrNeedsOneLeader(queue, feature string) error {
+	return Errorf(CodePrecondition, "queue", queue, "%s needs one leader for all partitions, so queue '%s' cannot have it while topic '%s' has %s=%s",
+		feature, queue, t.Name, Placement, PlacementSpread)
 }
 
 // Visible reports whether other connections and protocols may reach the topic

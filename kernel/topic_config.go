@@ -35,7 +35,7 @@ const (
 	TimestampType      = "message.timestamp.type"
 )
 
-// Values of the topic config "placement", which cannot change after the topic is created.
+// Values of the topic config "placement".
 const (
 	PlacementSingle = "single" // all partitions are in one data group
 	PlacementSpread = "spread" // see Topic.Spread

@@ -100,7 +100,7 @@ func (s *spreadTopic) waitLeaders() {
 	})
 }
 
-// checkRefusals checks that the placement is reported and fixed, and the errors for share groups.
+// checkRefusals checks that the placement is reported and fixed, and the error for a queue that needs one leader.
 func (s *spreadTopic) checkRefusals() {
 	t := s.t
 	configs, err := s.adm.DescribeTopicConfigs(s.ctx, spreadName)
@@ -113,19 +113,14 @@ func (s *spreadTopic) checkRefusals() {
 	if !errors.Is(altered[0].Err, kerr.InvalidConfig) {
 		t.Errorf("change the placement: got %v, want INVALID_CONFIG", altered[0].Err)
 	}
-	harness.Wait(t, recoveryTimeout, "the coordinator refuses a share group", func() bool {
-		joined := askKafka[*kmsg.ShareGroupHeartbeatResponse](s.kafkaNodes, s.waitCoordinator(s.c.Nodes...),
-			&kmsg.ShareGroupHeartbeatRequest{GroupID: "sharers", MemberID: "m", SubscribedTopicNames: []string{spreadName}})
-		return joined.ErrorCode == kerr.InvalidRequest.Code && strings.Contains(*joined.ErrorMessage, "placement=spread")
-	})
 	conn, err := amqp.Dial(fmt.Sprintf("amqp://%s:%s@%s/", harness.ClusterUser, harness.ClusterPassword, s.c.Nodes[0].AMQP))
 	harness.Must(t, err)
 	defer conn.Close()
 	ch, err := conn.Channel()
 	harness.Must(t, err)
-	_, err = ch.Consume(spreadName, "", false, false, false, false, nil)
+	_, err = ch.QueueDeclare(spreadName, true, false, false, false, amqp.Table{"x-max-length": 5})
 	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.PreconditionFailed || !strings.Contains(e.Reason, "placement=spread") {
-		t.Errorf("basic.consume: got %v, want 406 with the setting", err)
+		t.Errorf("declare a length limit: got %v, want 406 with the setting", err)
 	}
 }
 

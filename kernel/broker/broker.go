@@ -161,7 +161,7 @@ func (b *Broker) startServices() {
 		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat),
 		PortClosed: n.PortClosed, Slow: n.SlowDisk, OnEnded: b.onEnded, Logger: b.log,
 	})
-	b.Groups = datagroup.New(datagroup.Config{Router: router, Epoch: n.Epoch, Discards: discards, Logger: b.log})
+	b.Groups = datagroup.New(datagroup.Config{Router: router, View: b.View, Epoch: n.Epoch, Discards: discards, Logger: b.log})
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,
@@ -178,7 +178,7 @@ func (b *Broker) startServices() {
 		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
 		Audit:            cfg.Audit,
 		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
-		AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
+		SpreadByDefault: b.settings.SpreadByDefault, AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
 	b.Transactions = transaction.New(transaction.Config{
 		Router: router, View: b.View, Host: b.Host, Groups: b.Groups, NewProducerID: b.Topology.NewProducerID,

@@ -66,6 +66,8 @@ type Settings struct {
 	// AutoCreatePartitions partitions.
 	AutoCreateTopics     bool
 	AutoCreatePartitions int32
+	// SpreadByDefault gives placement=spread to the topics that are created with several partitions.
+	SpreadByDefault bool
 	// AutoCreateQueues lets a publish to the default exchange make the queue.
 	AutoCreateQueues bool
 	// Anonymous admits clients without credentials: as guest from loopback, or as

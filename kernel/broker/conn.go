@@ -163,8 +163,8 @@ func (c *Conn) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kern
 }
 
 // JoinShareGroup is consume.Set.JoinShareGroup for this connection.
-func (c *Conn) JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*consume.Consumer, error) {
-	return c.consumers.JoinShareGroup(spec, tag)
+func (c *Conn) JoinShareGroup(spec topology.ShareGroupSpec, partition int32, tag string) (*consume.Consumer, error) {
+	return c.consumers.JoinShareGroup(spec, partition, tag)
 }
 
 // ListenForReplies creates a direct reply-to address, which needs no permission. The caller must

@@ -13,6 +13,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -32,6 +34,8 @@ var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopp
 type Config struct {
 	Router *rpc.Router
 	Logger zerolog.Logger
+	// View may be nil if Client.Join is not used.
+	View *metacache.View
 	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
 	// may be nil.
 	Discards *kernel.Discards
@@ -52,6 +56,10 @@ type Client struct {
 	// confirmWait is how long acks collect before the leader is asked whether they are committed.
 	confirmWait time.Duration
 
+	consumers topicConsumers
+	followed  atomic.Pointer[catalog.State] // the latest one for which the consumers are being regrouped
+	advanced  kernel.Notifier               // followed has changed
+
 	mu     sync.RWMutex
 	groups map[kernel.Location]*group
 }
@@ -60,6 +68,10 @@ type Client struct {
 func New(cfg Config) *Client {
 	c := &Client{cfg: cfg, id: rand.Uint64(), leaderWait: rpc.Timeout, confirmWait: confirmInterval, groups: make(map[kernel.Location]*group)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	if cfg.View != nil {
+		context.AfterFunc(c.ctx, cfg.View.Watch(c.followTopics))
+		c.followed.CompareAndSwap(nil, cfg.View.State())
+	}
 	return c
 }
 

@@ -26,9 +26,10 @@ type consumer struct {
 	qos2Methods
 	group     *group
 	to        kernel.Receiver
-	auto      bool  // ConsumerOptions.AutoSettle
-	exclusive bool  // ConsumerOptions.Exclusive
-	since     int64 // see ConsumerOptions.Since
+	auto      bool    // ConsumerOptions.AutoSettle
+	exclusive bool    // ConsumerOptions.Exclusive
+	since     int64   // see ConsumerOptions.Since
+	member    *member // nil unless it belongs to a topicConsumer
 
 	// op serializes joining and the calls that wait for delivery to pause or end. It guards req.
 	op  sync.Mutex
@@ -46,6 +47,10 @@ type consumer struct {
 	acks     []kernel.Ack // wait for a leader
 	calls    *qos2State   // nil before the first QoS 2 call
 	ledger   ledger
+
+	topic     *kernel.Topic // says which partitions a member expects; nil for other consumers
+	inherited bool          // last is a link of the data group from which its partitions came
+	finished  bool          // done has been true
 }
 
 // attachment is a consumer's registration at one leader, and the Receiver that this leader calls.
@@ -69,16 +74,28 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 		}
 		return nil, rpc.ErrNotLeader
 	}
-	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive}
-	m.qos2Methods.caller = m
-	ctx, cancel := context.WithTimeout(ctx, g.client.leaderWait)
-	defer cancel()
-	if err := m.attach(ctx); err == rpc.ErrGone {
-		return nil, kernel.Errorf(kernel.CodeNotFound, "", "", "the queue was deleted with its node")
-	} else if err != nil {
+	m := g.newConsumer(req, to)
+	if err := m.join(ctx); err != nil {
 		return nil, err
 	}
 	return m, nil
+}
+
+func (g *group) newConsumer(req *JoinRequest, to kernel.Receiver) *consumer {
+	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive}
+	m.qos2Methods.caller = m
+	return m
+}
+
+// join makes the first attachment.
+func (m *consumer) join(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, m.group.client.leaderWait)
+	defer cancel()
+	err := m.attach(ctx)
+	if err == rpc.ErrGone {
+		return kernel.Errorf(kernel.CodeNotFound, "", "", "the queue was deleted with its node")
+	}
+	return err
 }
 
 // attach joins at the current leader and waits for one until ctx ends.
@@ -117,6 +134,11 @@ func (m *consumer) joinAt(ctx context.Context, l *link) error {
 	if outdated {
 		return errRecovered
 	}
+	if req.Prepare != nil && !a.acksOnly {
+		if err := req.Prepare(ctx, m.group.loc); err != nil {
+			return err
+		}
+	}
 	inner, err := l.join(ctx, &req, a)
 	if err != nil {
 		return err
@@ -138,7 +160,7 @@ var errRecovered = kernel.Errorf(kernel.CodeFenced, "", "", "consumer cancelled:
 // outdatedAt reports whether the consumer refers to offsets of an earlier epoch than l's. Its acks
 // could then settle other records, or it could skip them. The caller holds mu.
 func (m *consumer) outdatedAt(l *link) bool {
-	if m.last == nil || m.last.epoch == l.epoch {
+	if m.last == nil || m.inherited || m.last.epoch == l.epoch {
 		return false
 	}
 	return m.resume != nil || len(m.acks) > 0 || !m.ledger.empty() || m.calls != nil && m.calls.repeats > 0
@@ -147,6 +169,9 @@ func (m *consumer) outdatedAt(l *link) bool {
 // request returns the request with which the consumer joins at l. The caller holds op and mu.
 func (m *consumer) request(l *link) JoinRequest {
 	req := m.req
+	if m.topic != nil {
+		req.Partitions = m.topic.PartitionsAt(m.group.loc)
+	}
 	if m.last == nil {
 		return req
 	}
@@ -180,6 +205,7 @@ func (a *attachment) start() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.at = a
+	m.inherited = false
 	m.resume = resume
 	a.link.add(a)
 	if m.reason == nil {
@@ -217,6 +243,10 @@ func (m *consumer) done() bool {
 	if done && m.last != nil {
 		m.enroll(nil)
 	}
+	if done && !m.finished && m.member != nil {
+		m.finished = true
+		m.group.client.consumers.count(m.member.owner, -1)
+	}
 	return done
 }
 
@@ -226,9 +256,14 @@ func (m *consumer) claims() bool { return m.resume == nil && m.group.loc.Process
 // detach ends the attachment and reports whether it was the consumer's current one. No delivery
 // follows.
 func (a *attachment) detach() bool {
+	a.consumer.op.Lock()
+	defer a.consumer.op.Unlock()
+	return a.detachLocked()
+}
+
+// detachLocked is detach with consumer.op held.
+func (a *attachment) detachLocked() bool {
 	m := a.consumer
-	m.op.Lock()
-	defer m.op.Unlock()
 	m.mu.Lock()
 	current := m.at == a
 	if current {
@@ -271,18 +306,24 @@ func abandon(m Consumer) {
 
 // rejoin replaces the attachment with one at the next leader, however long that takes.
 func (a *attachment) rejoin() {
-	m, c := a.consumer, a.consumer.group.client
-	if !a.detach() {
-		return
+	if a.detach() {
+		a.consumer.reconnect()
 	}
-	for !m.isDone() {
+}
+
+// reconnect attaches a consumer that has no attachment, unless it is done first.
+func (m *consumer) reconnect() {
+	c := m.group.client
+	for retry := (backoff{}); !m.isDone(); {
 		ctx, cancel := context.WithTimeout(c.ctx, c.leaderWait)
 		err := m.attach(ctx)
 		cancel()
 		if err == nil {
 			return
 		}
-		if !kernel.Unserved(err) || c.ctx.Err() != nil {
+		if c.ctx.Err() == nil && m.member.awaitsMove(err) {
+			retry.wait(c.ctx, nil, nil)
+		} else if !kernel.Unserved(err) || c.ctx.Err() != nil {
 			m.op.Lock() // Ended must not follow Leave
 			m.end(err)
 			m.op.Unlock()
@@ -462,6 +503,10 @@ func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 		m.mu.Unlock()
 		return err
 	}
+	if m.reason == errReplaced {
+		m.mu.Unlock()
+		return errReplaced
+	}
 	a, replays := m.at, m.resume != nil
 	lost := false
 	for _, ack := range acks {
@@ -497,9 +542,13 @@ func (m *consumer) commitAtNextLeader(ctx context.Context, failed *attachment, r
 	for ctx.Err() == nil {
 		m.mu.Lock()
 		a := m.at
+		replaced := m.reason == errReplaced
 		lost := m.reason != nil || m.left || m.ledger.refusals != refusals
 		attached := m.attached.Wait()
 		m.mu.Unlock()
+		if replaced {
+			return errAcksInherited
+		}
 		if lost {
 			return errFailover
 		}

@@ -115,6 +115,11 @@ type JoinRequest struct {
 	// Revision is a catalog revision at which the share group existed.
 	Revision uint64
 	Options  kernel.ConsumerOptions
+	// Partitions lists those that the consumer expects in the data group. The join fails with
+	// CodeNotFound if one is not there.
+	Partitions []int32
+	// Prepare, if not nil, runs on the consumer's node before each join in a data group.
+	Prepare func(context.Context, kernel.Location) error
 	// Connection identifies the consumer's client in listings.
 	Connection kernel.ConnectionID
 	// Epoch is the attachment of Options.Session. Joining ends the session's consumers of

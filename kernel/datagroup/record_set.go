@@ -37,6 +37,15 @@ func (s *recordSet) addWord(id wordID, mask uint64) {
 	s.large = s.large || len(s.words) > keepWords
 }
 
+// addPartitions adds the records that another set has in some partitions.
+func (s *recordSet) addPartitions(from *recordSet, want func(partition int32) bool) {
+	for id, mask := range from.words {
+		if want(int32(id.partition)) {
+			s.addWord(id, mask)
+		}
+	}
+}
+
 // addBatch adds the records of a batch, with one map access for those that share a word.
 func (s *recordSet) addBatch(batch []kernel.Delivery) {
 	for i := 0; i < len(batch); {

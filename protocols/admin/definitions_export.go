@@ -229,7 +229,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	e.array("topics", func(add func(any)) {
 		for _, t := range s.status.Topics(func(t *kernel.Topic) bool { return t.Log && slices.Contains(vhosts, t.Tenant) }) {
 			topics[destinationKey{t.Tenant, t.Name}] = true
-			add(exportTopic(t.Topic, tag(t.Tenant)))
+			add(s.exportTopic(t.Topic, tag(t.Tenant)))
 		}
 	})
 	e.array("queues", func(add func(any)) {
@@ -281,9 +281,12 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	})
 }
 
-func exportTopic(t *kernel.Topic, vhost string) definitions.Topic {
-	retention := retentionMillis(t.Retention)
-	return definitions.Topic{Name: t.Name, VHost: vhost, Partitions: definitions.Int(t.Partitions), Retention: &retention, RetentionBytes: t.Retention.Bytes, Config: t.Config}
+func (s *Server) exportTopic(t *kernel.Topic, vhost string) definitions.Topic {
+	retention, config := retentionMillis(t.Retention), t.Config
+	if s.broker.Settings().SpreadByDefault && t.Partitions > 1 { // an import must not spread an older topic
+		config, _ = config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: config.Get(kernel.Placement)}}) // the value is valid
+	}
+	return definitions.Topic{Name: t.Name, VHost: vhost, Partitions: definitions.Int(t.Partitions), Retention: &retention, RetentionBytes: t.Retention.Bytes, Config: config}
 }
 
 // ownPolicyKeys are the policy keys that RabbitMQ rejects.

@@ -28,6 +28,8 @@ type queueInfo struct {
 	OperatorPol  *string        `json:"operator_policy"`
 	EffectivePol map[string]any `json:"effective_policy_definition"`
 	deliveryInfo
+	// Placement is "spread" or absent. The placementInfo of a spread topic's queue is that of partition 0.
+	Placement string `json:"placement,omitempty"`
 	placementInfo
 	*queueStats // nil while the state is down
 }
@@ -227,6 +229,9 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 	info := c.s.defineQueue(q)
 	info.deliveryInfo = c.s.describeDelivery(q)
 	info.placementInfo = c.placement(q.Topic.Location, q.Stats != nil)
+	if q.Topic.Spread != nil {
+		info.Placement = kernel.PlacementSpread
+	}
 	if t, ok := c.s.broker.View.Tenant(q.Address.Tenant); ok {
 		p := t.QueuePolicies(q.Topic, q.Spec)
 		info.Policy = policyName(p.Policy)

@@ -124,7 +124,7 @@ func getTopic(c *call) error {
 }
 
 // putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or sets the retention of an
-// existing one. Partitions and placement cannot be changed, and must match if they are given.
+// existing one. Partitions and placement must match if they are given.
 // With "If-None-Match: *" it only creates.
 func putTopic(c *call) error {
 	var body struct {

@@ -21,8 +21,7 @@ func TestSpreadTopicDefinitions(t *testing.T) {
 		{"topics/%2F/wide", `{"partitions":2,"placement":"single"}`},
 		{"topics/%2F/other", `{"placement":"everywhere"}`},
 		{"topics/%2F/other", `{"placement":"spread"}`},
-		{"queues/%2F/wide", `{"durable":true}`},
-		{"routes/%2F/r", `{"topic":"wide","template":"out"}`},
+		{"queues/%2F/wide", `{"durable":true,"arguments":{"x-max-length":5}}`},
 	} {
 		if status, body := send(t, http.MethodPut, to.url+"/api/"+c[0], "guest", "guest", c[1]); status != http.StatusBadRequest || !strings.Contains(body, "placement") {
 			t.Errorf("PUT %s %s: got %d %s, want 400 with the setting's name", c[0], c[1], status, body)

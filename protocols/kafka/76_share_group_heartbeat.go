@@ -69,6 +69,9 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 	}
 	if m.assignment, err = c.assignShareTopics(req.GroupID, config, m.topics); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = shareAdminCode(err), message(err)
+		if kernel.CodeOf(err) == kernel.CodePrecondition { // its config does not suit a topic
+			resp.ErrorCode = kerr.InvalidRequest.Code
+		}
 		return
 	}
 	changed := !slices.Equal(m.topics, old.topics) || !slices.Equal(m.assignment, old.assignment)

@@ -232,7 +232,7 @@ func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16,
 	switch {
 	case err == nil:
 		return 0, ""
-	case kernel.CodeOf(err) == kernel.CodeInvalid:
+	case kernel.CodeOf(err) == kernel.CodeInvalid, kernel.CodeOf(err) == kernel.CodePrecondition:
 		return kerr.InvalidConfig.Code, err.Error()
 	case kernel.Unserved(err):
 		return controllerCode(err), err.Error()

@@ -168,7 +168,7 @@ type transactionService interface {
 // shareGroupService joins and administers share groups.
 type shareGroupService interface {
 	OpenShareGroup(spec topology.ShareGroupSpec) error
-	JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*consume.Consumer, error)
+	JoinShareGroup(spec topology.ShareGroupSpec, partition int32, tag string) (*consume.Consumer, error)
 	ShareGroups(name string) []topology.ShareGroupInfo
 	ShareGroupOffsets(name string, topic kernel.TopicID) ([]*datagrouppb.Progress, error)
 	SetShareGroupOffsets(spec topology.ShareGroupSpec, offsets map[int32]int64) error

@@ -74,7 +74,7 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 		if (def.Legacy || placement) && !isSet || def.Name == kernel.ReplicationFactor {
 			continue
 		}
-		s := setting{name: def.Name, value: def.Default, kind: configTypes[def.Type], source: kmsg.ConfigSourceDefaultConfig, fixed: placement}
+		s := setting{name: def.Name, value: def.Default, kind: configTypes[def.Type], source: kmsg.ConfigSourceDefaultConfig}
 		if def.Name == kernel.MaxMessageBytes {
 			s.value = strconv.Itoa(srv.cfg.MaxBatchBytes)
 		}

@@ -15,10 +15,10 @@ import (
 )
 
 // A share session (KIP-932) belongs to one connection and has one kernel consumer per
-// topic. Ending the session or the connection releases the records that they hold. Only
+// topic and data group. Ending the session or the connection releases the records that they hold. Only
 // the connection's writer goroutine uses sessions, so their requests run in order.
 //
-// The partitions of a topic that another node leads get NOT_LEADER_OR_FOLLOWER.
+// The partitions that another node leads get NOT_LEADER_OR_FOLLOWER.
 
 // Special values of ShareSessionEpoch.
 const (
@@ -47,9 +47,10 @@ type shareSession struct {
 	configErr error
 }
 
-// shareTopic is a topic in a share session.
+// shareTopic holds a share session's partitions of one topic in one data group.
 type shareTopic struct {
 	id         kernel.TopicID
+	location   kernel.Location   // zero while the topic is unknown
 	partitions []int32           // to fetch from, ascending
 	consumer   *consume.Consumer // nil until it has joined, and after an error
 	count      int32             // number of partitions that the topic is known to have
@@ -115,7 +116,8 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	return s, shareError{}
 }
 
-// refresh looks up the group's config, and drops the consumers of earlier leader terms.
+// refresh looks up the group's config, drops the consumers of earlier leader terms, and follows the
+// partitions that have moved.
 func (s *shareSession) refresh() {
 	s.config, s.configErr = s.conn.client.configs.GroupConfig(s.group)
 	for _, t := range s.topics {
@@ -126,15 +128,36 @@ func (s *shareSession) refresh() {
 			t.leave()
 		}
 	}
+	for _, t := range s.topics { // add appends only those whose partitions are in place
+		topic, ok := s.conn.client.topics.TopicByID(t.id)
+		if !ok {
+			continue
+		}
+		t.partitions = slices.DeleteFunc(t.partitions, func(partition int32) bool {
+			loc := topic.LocationOf(partition)
+			if loc != t.location {
+				s.add(t.id, loc, partition)
+			}
+			return loc != t.location
+		})
+	}
 }
 
-// ledTopic looks up a topic that the user may read and this node leads.
-func (s *shareSession) ledTopic(id kernel.TopicID) (t *kernel.Topic, epoch int32, _ shareError) {
+// locate returns the data group of a partition, or zero if its topic is unknown.
+func (s *shareSession) locate(id kernel.TopicID, partition int32) kernel.Location {
+	if topic, ok := s.conn.client.topics.TopicByID(id); ok {
+		return topic.LocationOf(partition)
+	}
+	return kernel.Location{}
+}
+
+// ledTopic looks up a topic that the user may read, if this node leads the partition.
+func (s *shareSession) ledTopic(id kernel.TopicID, partition int32) (t *kernel.Topic, epoch int32, _ shareError) {
 	t, code := s.conn.topicFor(kernel.Read, true, id, "")
 	if code != 0 {
 		return nil, 0, shareError{code: code}
 	}
-	node, term := s.conn.srv.cfg.Leader(t.Location.Group)
+	node, term := s.conn.srv.cfg.Leader(t.LocationOf(partition).Group)
 	if node != s.conn.srv.cfg.Node {
 		return nil, 0, sharePartitionError(errNotLeader)
 	}
@@ -156,9 +179,9 @@ func (t *shareTopic) leave() {
 	}
 }
 
-func (s *shareSession) topic(id kernel.TopicID) *shareTopic {
+func (s *shareSession) topic(id kernel.TopicID, loc kernel.Location) *shareTopic {
 	for _, t := range s.topics {
-		if t.id == id {
+		if t.id == id && t.location == loc {
 			return t
 		}
 	}
@@ -168,28 +191,39 @@ func (s *shareSession) topic(id kernel.TopicID) *shareTopic {
 // addPartition adds a partition to fetch from. It returns false if the session has too
 // many topics.
 func (s *shareSession) addPartition(id kernel.TopicID, partition int32) bool {
-	t := s.topic(id)
-	if t == nil {
-		if len(s.topics) >= maxShareTopics {
+	if len(s.topics) >= maxShareTopics && !slices.ContainsFunc(s.topics, func(t *shareTopic) bool { return t.id == id }) {
+		ids := make(map[kernel.TopicID]bool)
+		for _, t := range s.topics {
+			ids[t.id] = true
+		}
+		if len(ids) >= maxShareTopics {
 			return false
 		}
-		t = &shareTopic{id: id}
+	}
+	s.add(id, s.locate(id, partition), partition)
+	return true
+}
+
+func (s *shareSession) add(id kernel.TopicID, loc kernel.Location, partition int32) {
+	t := s.topic(id, loc)
+	if t == nil {
+		t = &shareTopic{id: id, location: loc}
 		s.topics = append(s.topics, t)
 	}
 	if i, found := slices.BinarySearch(t.partitions, partition); !found {
 		t.partitions = slices.Insert(t.partitions, i, partition)
 	}
-	return true
 }
 
 func (s *shareSession) forgetPartitions(id kernel.TopicID, partitions []int32) {
-	t := s.topic(id)
-	if t == nil {
-		return
-	}
-	for _, partition := range partitions {
-		if i, found := slices.BinarySearch(t.partitions, partition); found {
-			t.partitions = slices.Delete(t.partitions, i, i+1)
+	for _, t := range s.topics {
+		if t.id != id {
+			continue
+		}
+		for _, partition := range partitions {
+			if i, found := slices.BinarySearch(t.partitions, partition); found {
+				t.partitions = slices.Delete(t.partitions, i, i+1)
+			}
 		}
 	}
 }
@@ -221,15 +255,18 @@ func (s *shareSession) join(t *shareTopic) shareError {
 	if t.consumer != nil && t.partitions[len(t.partitions)-1] < t.count {
 		return shareError{}
 	}
-	topic, epoch, e := s.ledTopic(t.id)
+	topic, epoch, e := s.ledTopic(t.id, t.partitions[0])
 	if e.code != 0 {
 		return e
+	}
+	if topic.LocationOf(t.partitions[0]) != t.location { // it has just moved
+		return sharePartitionError(errNotLeader)
 	}
 	t.count = topic.Partitions
 	var err error
 	if t.consumer == nil {
 		t.epoch = epoch
-		t.consumer, err = s.conn.client.shares.JoinShareGroup(s.config.spec(s.group, t.id), s.tag)
+		t.consumer, err = s.conn.client.shares.JoinShareGroup(s.config.spec(s.group, t.id), t.partitions[0], s.tag)
 	}
 	return sharePartitionError(err)
 }
@@ -286,11 +323,11 @@ func (s *shareSession) acknowledge(list []partitionAcks, isRenew bool) (wait fun
 	mayRenew := isRenew && strings.EqualFold(s.config.value(configRenew), "true")
 	var waits []func(context.Context)
 	for len(list) > 0 {
-		n := 1
-		for n < len(list) && list[n].topic == list[0].topic {
+		n, loc := 1, s.locate(list[0].topic, list[0].partition)
+		for n < len(list) && list[n].topic == list[0].topic && s.locate(list[n].topic, list[n].partition) == loc {
 			n++
 		}
-		if wait := s.acknowledgeTopic(list[:n], mayRenew); wait != nil {
+		if wait := s.acknowledgeTopic(list[:n], loc, mayRenew); wait != nil {
 			waits = append(waits, wait)
 		}
 		list = list[n:]
@@ -304,9 +341,9 @@ func (s *shareSession) acknowledge(list []partitionAcks, isRenew bool) (wait fun
 	}
 }
 
-// acknowledgeTopic is acknowledge for the partitions of one topic. It returns nil if
+// acknowledgeTopic is acknowledge for the partitions of one topic in one data group. It returns nil if
 // there is nothing to wait for.
-func (s *shareSession) acknowledgeTopic(list []partitionAcks, mayRenew bool) func(context.Context) {
+func (s *shareSession) acknowledgeTopic(list []partitionAcks, loc kernel.Location, mayRenew bool) func(context.Context) {
 	stale := shareError{kerr.InvalidRecordState.Code, &notAcquired}
 	fail := func(e shareError) {
 		for i := range list {
@@ -321,9 +358,9 @@ func (s *shareSession) acknowledgeTopic(list []partitionAcks, mayRenew bool) fun
 		acks, list[i].err = list[i].appendTo(acks, mayRenew)
 		ends[i] = len(acks)
 	}
-	t := s.topic(list[0].topic)
+	t := s.topic(list[0].topic, loc)
 	if t == nil || t.consumer == nil {
-		_, _, e := s.ledTopic(list[0].topic)
+		_, _, e := s.ledTopic(list[0].topic, list[0].partition)
 		fail(e)
 		fail(stale)
 		return nil

@@ -23,7 +23,7 @@ func (a *app) topicCommand() *cobra.Command {
 	})
 	create.Flags().IntVar(&partitions, "partitions", 1, "number of partitions")
 	create.Flags().StringVar(&retention, "retention", "", "how long to keep acknowledged records: a `duration`, 0 or forever (default 168h)")
-	create.Flags().StringVar(&placement, "placement", "", "single keeps all partitions in one data group (default); spread distributes them")
+	create.Flags().StringVar(&placement, "placement", "", "single keeps all partitions in one data group; spread distributes them (default: topics.placement)")
 	remove := a.verb("delete NAME", "Delete a topic", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("topics", args[0]))
 	})

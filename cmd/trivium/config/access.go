@@ -33,11 +33,12 @@ type Definitions struct {
 	SkipUnsupported bool   `key:"skip_unsupported" default:"false" about:"leave out and log what definitions.file has that cannot be imported, instead of refusing the file"`
 }
 
-// Topics configures automatic topic creation.
+// Topics configures the creation of topics.
 type Topics struct {
-	AutoCreate bool `key:"auto_create" default:"true" about:"create a topic when a Kafka client first uses its name"`
-	Partitions int  `key:"partitions" default:"1" min:"1" max:"1000" about:"number of partitions of automatically created topics"`
-	MaxRoutes  int  `key:"max_routes" default:"1000" min:"1" about:"maximum topic routes per vhost"`
+	AutoCreate bool   `key:"auto_create" default:"true" about:"create a topic when a Kafka client first uses its name"`
+	Partitions int    `key:"partitions" default:"1" min:"1" max:"1000" about:"number of partitions of automatically created topics"`
+	Placement  string `key:"placement" default:"single" choice:"single|spread" about:"placement of the topics that are created with several partitions and do not set it"`
+	MaxRoutes  int    `key:"max_routes" default:"1000" min:"1" about:"maximum topic routes per vhost"`
 }
 
 // Queues configures automatic queue creation.
@@ -57,6 +58,7 @@ func (c *Config) Settings() *broker.Settings {
 	}
 	s.AutoCreateTopics = c.Topics.AutoCreate
 	s.AutoCreatePartitions = int32(c.Topics.Partitions)
+	s.SpreadByDefault = c.Topics.Placement == kernel.PlacementSpread
 	s.AutoCreateQueues = c.Queues.AutoCreate
 	s.RetentionBudget = int64(c.Retention.Budget)
 	return s

@@ -9,9 +9,11 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Peer is an in-process cluster node.
@@ -96,4 +98,20 @@ func CaughtUp(t *testing.T, p *Peer, b *broker.Broker) {
 			return ok && store.Raft().AppliedIndex() >= want
 		})
 	}
+}
+
+// OpenWithGroups opens a node that leads the given number of data groups.
+func OpenWithGroups(t *testing.T, dir string, groups int) *broker.Broker {
+	t.Helper()
+	b := Open(t, dir, func(cfg *broker.Config) { cfg.Cluster.Listen, cfg.Cluster.DataGroups = "127.0.0.1:0", groups })
+	Until(t, "all data groups are ready", func() bool {
+		ready := 0
+		b.Controller.State().DataGroups(func(g *catalog.DataGroup) { // placement reads this state, which follows the view
+			if _, leads := b.Host.Leader(kernel.Location{Group: g.ID}); leads && g.Ready {
+				ready++
+			}
+		})
+		return ready == groups
+	})
+	return b
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
@@ -56,7 +55,6 @@ const StateSettled = string(sharegroup.RecordSettled)
 // States returns the sharegroup.RecordState of each offset in the group passed to Browse. It returns
 // nil if that is unknown, if there is no such group, or if it is a stream, which is never settled.
 func (b *Browser) States(ctx context.Context, partition int32, offsets []int64) []string {
-	group := &datagrouppb.ShareGroup{Topic: b.topic.ID[:], Group: []byte(b.group), Revision: b.revision}
-	resp, _ := b.groups.Ops(b.topic.Location).States(ctx, &datagrouppb.StatesRequest{Group: group, Partition: partition, Offsets: offsets})
-	return resp.GetStates()
+	states, _ := b.groups.ShareGroup(b.topic, b.group, 0, b.revision).States(ctx, partition, offsets)
+	return states
 }

@@ -67,7 +67,7 @@ func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 		g.ActiveTag = []byte(tag)
 	}
 	if name, ok := addr.Route(); ok {
-		r := v.s.cfg.Routes.Status(addr.Tenant, name) // zero until the route runs
+		r := v.s.cfg.Routes.Status(addr.Tenant, name, v.l.Location()) // zero until the route runs
 		g.Route = &statuspb.Route{Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection)}
 	}
 	if detail.GetBacklog() && current[statuspb.Ready]+current[statuspb.Unacked]+current[statuspb.Delayed] > 0 {
@@ -160,7 +160,7 @@ func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) 
 // totals sums the MQTT sessions and the share groups other than routes. It calls each, unless it is
 // nil, for those share groups.
 func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTotals {
-	loc, store := v.l.Location(), v.l.Store()
+	loc, store, state := v.l.Location(), v.l.Store(), v.s.cfg.View.State()
 	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
 	for _, g := range store.ShareGroups() {
 		addr := g.Spec.Address
@@ -172,9 +172,11 @@ func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 		delayed := min(store.Delayed(g.ID), held)
 		sum.Unacked += held - delayed
 		sum.Delayed += delayed
-		sum.Consumers = sum.Consumers + int64(consumers)
-		readers, _, _ := v.l.ReplayStats(g.ID)
-		sum.Queues, sum.Consumers = sum.Queues+1, sum.Consumers+int64(readers)
+		if topic, ok := state.TopicByID(g.Spec.Topic); !ok || topic.Location == loc { // the other data groups have the same consumers
+			readers, _, _ := v.l.ReplayStats(g.ID)
+			sum.Queues++
+			sum.Consumers += int64(consumers + readers)
+		}
 		if each != nil {
 			each(g)
 		}

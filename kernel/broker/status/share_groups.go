@@ -19,7 +19,7 @@ type ShareGroup struct {
 	Topic   *kernel.Topic
 	// Name is a queue's name, or the share address of another group.
 	Name string
-	// Stats is set by MeasureShareGroups. It is nil if the leader did not answer.
+	// Stats is set by MeasureShareGroups. It is nil if the leader of any partition did not answer.
 	Stats *statuspb.ShareGroup
 }
 
@@ -114,20 +114,41 @@ func (s *Service) ShareGroupsOfTopic(tenant, name string) []ShareGroup {
 	return list
 }
 
+// shareGroupPart is the part of a share group that one data group runs.
+type shareGroupPart struct {
+	group    *ShareGroup
+	location kernel.Location
+	stats    *statuspb.ShareGroup // nil if the leader did not answer
+}
+
 // MeasureShareGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
 func (s *Service) MeasureShareGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
-	askLeaders(groups, func(g *ShareGroup) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*ShareGroup) bool {
-		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(groups))}
-		for i, g := range groups {
-			req.Groups[i], g.Stats = &datagrouppb.ShareGroup{Topic: g.Topic.ID[:], Group: []byte(g.Address.Group)}, nil
+	parts := make([]shareGroupPart, 0, len(groups))
+	for i := range groups {
+		for _, loc := range groups[i].Topic.Locations() {
+			parts = append(parts, shareGroupPart{group: &groups[i], location: loc})
+		}
+	}
+	askLeaders(parts, func(p *shareGroupPart) kernel.Location { return p.location }, func(loc kernel.Location, parts []*shareGroupPart) bool {
+		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(parts))}
+		for i, p := range parts {
+			req.Groups[i] = &datagrouppb.ShareGroup{Topic: p.group.Topic.ID[:], Group: []byte(p.group.Address.Group)}
 		}
 		resp, err := call(ctx, s, loc, req, s.leaderAt(loc).ShareGroups)
-		if err != nil || len(resp.Groups) != len(groups) {
+		if err != nil || len(resp.Groups) != len(parts) {
 			return false
 		}
-		for i, g := range groups {
-			g.Stats = resp.Groups[i]
+		for i, p := range parts {
+			p.stats = resp.Groups[i]
 		}
 		return true
 	})
+	for _, p := range parts {
+		switch g := p.group; {
+		case p.location == g.Topic.Location || p.stats == nil:
+			g.Stats = p.stats
+		case g.Stats != nil:
+			addShareGroup(g.Stats, p.stats, int(detail.GetConsumers()))
+		}
+	}
 }

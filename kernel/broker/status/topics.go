@@ -94,10 +94,7 @@ func (p *topicPart) addToTopic() {
 	if t.Stats == nil {
 		return
 	}
-	sum := &statuspb.Measure{}
-	sum.Add(t.Stats.Measure)
-	sum.Add(p.stats.Measure)
-	t.Stats.Measure = sum
+	t.Stats.Measure = addMeasures(t.Stats.Measure, p.stats.Measure)
 	// The leaders report different numbers of partitions while some are being added.
 	for i := range min(len(t.Stats.Partitions), len(p.stats.Partitions)) {
 		if t.LocationOf(int32(i)) == p.location {

@@ -1,11 +1,13 @@
 package topology
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -67,8 +69,8 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		if err := fn(&ch); err != nil {
 			return err
 		}
-		if ch.unknown != nil {
-			return ch.unknown
+		if err := cmp.Or(ch.unknown, ch.checkSpread()); err != nil {
+			return err
 		}
 		return ch.reserve()
 	})
@@ -137,9 +139,9 @@ func (s *Service) confirmMissing(ctx context.Context, lookup func() bool) error 
 	return nil
 }
 
-// errClosed means that a share group or topic was deleted, or closed for deletion, after the
+// errClosed means that a share group or topic was deleted, closed for deletion or moved after the
 // request looked it up.
-var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted")
+var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted or moved")
 
 // closedIfMissing converts a leader's CodeNotFound to errClosed.
 func closedIfMissing(err error) error {
@@ -213,18 +215,13 @@ func (s *Service) currentGroup(ctx context.Context, addr kernel.ShareGroupAddres
 	return g, ok, err
 }
 
-// ref names the group in a request to its leader.
-func (g shareGroup) ref() *datagrouppb.ShareGroup {
-	return &datagrouppb.ShareGroup{Topic: g.Topic[:], Group: []byte(g.Address.Group), Revision: g.revision, Created: g.Created}
-}
-
-// ops returns a client for the leader of a share group.
-func (s *Service) ops(g shareGroup) datagrouppb.GroupClient {
-	return s.cfg.Groups.Ops(g.topic.Location)
+// ops returns the operations of a share group at its leaders.
+func (s *Service) ops(g shareGroup) datagroup.ShareGroup {
+	return s.cfg.Groups.ShareGroup(g.topic, g.Address.Group, g.Created, g.revision)
 }
 
 // count returns a share group's counts or errClosed. touch restarts x-expires.
 func (s *Service) count(ctx context.Context, g shareGroup, touch bool) (*datagrouppb.Counts, error) {
-	counts, err := s.ops(g).Count(ctx, &datagrouppb.CountRequest{Group: g.ref(), Touch: touch})
+	counts, err := s.ops(g).Count(ctx, touch)
 	return counts, closedIfMissing(err)
 }

@@ -24,7 +24,7 @@ func groupConfigKey(tenant, group string) string {
 
 // AlterConfig changes the settings of a resource and persists them before it returns. kind is
 // KindTopic or KindGroup. It needs configure permission. Errors: CodeAccessRefused, CodeNotFound,
-// CodeInvalid (unknown setting or invalid value).
+// CodeInvalid (unknown setting or invalid value), CodePrecondition (a queue keeps the topic from being spread).
 func (c *Client) AlterConfig(_ context.Context, kind, name string, update kernel.ConfigUpdate) error {
 	switch kind {
 	case KindTopic:
@@ -36,21 +36,21 @@ func (c *Client) AlterConfig(_ context.Context, kind, name string, update kernel
 }
 
 func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
-	return c.changeTopic(name, "topic.configure", func(t *kernel.Topic) (*kernel.Topic, error) {
+	return c.changeTopic(name, "topic.configure", func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
 		config := t.Config
 		if update.Replace {
 			config = maps.Clone(config)
 			maps.DeleteFunc(config, func(name, _ string) bool { return name != kernel.Placement && name != kernel.ReplicationFactor })
 		}
 		config, err := config.With(update.Changes)
-		if err == nil && config.Spreads() != t.Config.Spreads() {
-			err = kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement, "%s cannot be changed after the topic is created", kernel.Placement)
-		}
-		if err != nil || update.ValidateOnly || maps.Equal(config, t.Config) {
+		if err != nil || maps.Equal(config, t.Config) {
 			return nil, err
 		}
 		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
 		next.Configure(config)
+		if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
+			return nil, err
+		}
 		return &next, nil
 	})
 }
@@ -59,7 +59,7 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 // retention.ms unless retentionMs is nil. It needs configure permission. Errors:
 // CodeAccessRefused, CodeNotFound, CodeInvalid.
 func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
-	return c.changeTopic(name, "topic.configure", func(t *kernel.Topic) (*kernel.Topic, error) {
+	return c.changeTopic(name, "topic.configure", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		next := keptAsLog(t)
 		next.Log = true
 		if retentionMs != nil {
@@ -120,6 +120,9 @@ func (c *Client) alterGroupConfig(group string, update kernel.ConfigUpdate) erro
 	err := c.change(func(ch *change) error {
 		ch.lock(lockTenant, "group configs")
 		value, err := c.nextGroupConfig(ch.state, group, update)
+		if err == nil {
+			err = checkSpreadOrder(ch.state, c.tenant.Name(), group, update)
+		}
 		writing = err == nil && !update.ValidateOnly
 		if writing {
 			ch.add(catalog.PutValue{Key: groupConfigKey(c.tenant.Name(), group), Value: value})

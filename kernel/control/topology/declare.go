@@ -195,7 +195,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if t.Internal {
 		return locked(t.Tenant, q.Name)
 	}
-	if err := cmp.Or(checkShareable(t), c.allowKeeping(t)); err != nil {
+	if err := c.allowKeeping(t); err != nil {
 		return err
 	}
 	// Its dead letters would carry what the MQTT topic of that name has put into the log.

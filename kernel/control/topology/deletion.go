@@ -130,9 +130,9 @@ func (ch *change) dropIfUnread(id kernel.TopicID) {
 	}
 }
 
-// closeGroup prepares the deletion of a share group at its leader; see datagrouppb.Group.
+// closeGroup prepares the deletion of a share group at its leaders; see datagrouppb.Group.
 func (s *Service) closeGroup(ctx context.Context, g shareGroup, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
-	resp, err := s.ops(g).Close(ctx, &datagrouppb.CloseRequest{Group: g.ref(), IfUnused: ifUnused, IfEmpty: ifEmpty})
+	resp, err := s.ops(g).Close(ctx, ifUnused, ifEmpty)
 	return resp, closedIfMissing(err)
 }
 
@@ -153,6 +153,11 @@ func (s *Service) deleteIdle(ctx context.Context, addr kernel.ShareGroupAddress,
 	tenant, ok := s.view.Tenant(addr.Tenant)
 	if !ok {
 		return nil
+	}
+	if g, ok := findGroup(s.view.State(), addr); ok && g.Created == created && (why == leader.Deleted || why == leader.Unused) {
+		if _, err := s.ops(g).CloseOthers(ctx); err != nil { // they may have dead letters to store
+			return err
+		}
 	}
 	return s.update(ctx, tenant, func(ch *change) error {
 		ch.lock(lockTopic, addr.Topic)

@@ -17,19 +17,21 @@ type JoinSpec struct {
 	Subscribed bool
 	// Kafka, if set, replaces the other fields. The group is opened as by OpenShareGroup.
 	Kafka *ShareGroupSpec
+	// Partition selects JoinTarget.Location.
+	Partition int32
 }
 
 // JoinTarget is a share group that a client may join.
 type JoinTarget struct {
 	Address  kernel.ShareGroupAddress
 	Topic    kernel.TopicID
-	Location kernel.Location
+	Location kernel.Location // of partition 0, or of JoinSpec.Partition
 	Type     kernel.QueueType
 	Revision uint64 // of a catalog that contains the group
 }
 
 // AuthorizeJoin checks that the user may read a share group, creates it if spec says so, and calls
-// join with it. If join returns CodeNotFound, the group is being deleted, and AuthorizeJoin starts
+// join with it. If join returns CodeNotFound, the group is being deleted or moved, and AuthorizeJoin starts
 // again. BeginClose waits for join. Errors: CodeNotFound, CodeAccessRefused, CodeLocked, those of
 // OpenShareGroup, and those of join.
 func (c *Client) AuthorizeJoin(spec JoinSpec, join func(context.Context, JoinTarget) error) error {
@@ -44,7 +46,7 @@ func (c *Client) AuthorizeJoin(spec JoinSpec, join func(context.Context, JoinTar
 			return err
 		}
 		return closedIfMissing(join(ctx, JoinTarget{
-			Address: g.Address, Topic: g.Topic, Location: g.topic.Location, Type: metacache.QueueType(g.topic, g.ShareGroup), Revision: g.revision,
+			Address: g.Address, Topic: g.Topic, Location: g.topic.LocationOf(spec.Partition), Type: metacache.QueueType(g.topic, g.ShareGroup), Revision: g.revision,
 		}))
 	})
 }
@@ -62,9 +64,6 @@ func (c *Client) prepareJoin(ctx context.Context, spec JoinSpec) (shareGroup, er
 	}
 	addr := spec.Address
 	g, err := c.group(ctx, addr.Topic, addr)
-	if err := checkShareable(g.topic); err != nil {
-		return g, err
-	}
 	create := spec.Create && kernel.CodeOf(err) == kernel.CodeNotFound
 	if !create && (err != nil || g.topic.ExpiresAt.IsZero()) {
 		return g, err

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"strings"
@@ -66,6 +65,7 @@ func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) err
 		return err
 	}
 	ch.created = append(ch.created, t)
+	ch.applyDefaultPlacement(t)
 	if err := ch.locate(t); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (ch *change) checkDisk(t *kernel.Topic) error {
 
 // createGroup adds a share group to an existing topic, which makes a provisional topic permanent.
 func (ch *change) createGroup(t *kernel.Topic, g catalog.ShareGroup) error {
-	if err := cmp.Or(checkShareable(t), ch.checkDisk(t)); err != nil {
+	if err := ch.checkDisk(t); err != nil {
 		return err
 	}
 	ch.keep(t.ID)

@@ -37,7 +37,7 @@ func (c *Client) PauseQueue(name string, paused bool) error {
 			return nil
 		})
 		if err == nil {
-			c.s.sync(ctx, g.topic.Location, g.Topic)
+			c.s.syncTopic(ctx, g.topic)
 		}
 		if paused {
 			return c.Audited("queue.pause", name, err)

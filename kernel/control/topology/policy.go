@@ -46,7 +46,8 @@ func noPolicy(tenant, name string) error {
 func CheckPolicy(p *kernel.Policy) error { return policy.Check(p) }
 
 // PutPolicy creates or replaces a policy. On return it is durable and applied by every reachable
-// leader. Errors: CodeInvalid, CodeInvalidName, CodeNotFound (tenant), CodeLimit.
+// leader. Errors: CodeInvalid, CodeInvalidName, CodeNotFound (tenant), CodeLimit, CodePrecondition
+// (a queue of a spread topic would need one leader).
 func (s *Service) PutPolicy(ctx context.Context, p kernel.Policy) error {
 	return s.PutPolicies(ctx, p.Tenant, []kernel.Policy{p})
 }
@@ -88,7 +89,7 @@ func policyTotals(state *catalog.State, tenant string) *PolicyTotals {
 }
 
 // DropPolicy deletes a policy or operator policy and updates the objects it matched.
-// Errors: CodeNotFound.
+// Errors: CodeNotFound, and CodePrecondition as for PutPolicy.
 func (s *Service) DropPolicy(ctx context.Context, tenant string, operator bool, name string) error {
 	ops := []catalog.Op{catalog.DropPolicy{Tenant: tenant, Operator: operator, Name: name}}
 	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
@@ -110,6 +111,9 @@ func (s *Service) changePolicies(ctx context.Context, tenant string, ops []catal
 			return err
 		}
 		after, res, _ := tx.State.Apply(ops) // the controller reports an operation that is refused
+		if err := checkSpreadPolicies(after, tenant); err != nil {
+			return err
+		}
 		return s.view.Accounts().Of(tenant).Admit(account.Catalog, metacache.Growth(tx.State, after, res.Changes))
 	})
 	if err == nil {

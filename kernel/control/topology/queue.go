@@ -6,11 +6,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // QueueInfo is the state of a queue's group.
@@ -146,7 +143,7 @@ func (s *Service) drop(ctx context.Context, tenant *metacache.Tenant, g shareGro
 		return nil
 	})
 	if err == nil {
-		s.sync(ctx, g.topic.Location, g.Topic)
+		s.syncTopic(ctx, g.topic)
 	}
 	return err
 }
@@ -178,8 +175,8 @@ func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err e
 		if err != nil {
 			return err
 		}
-		resp, err := c.s.ops(g).Purge(ctx, &datagrouppb.PurgeRequest{Group: g.ref(), Below: below})
-		purged = resp.GetPurged()
+		n, err := c.s.ops(g).Purge(ctx, below)
+		purged += n
 		return c.Audited("queue.purge", name, err)
 	})
 	return purged, err
@@ -197,12 +194,12 @@ const (
 func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (map[int32]int64, error) {
 	below := make(map[int32]int64)
 	for deadline := time.Now().Add(purgeWait); ; {
-		progress, err := c.s.ops(g).Progress(ctx, g.ref())
+		progress, err := c.s.ops(g).Progress(ctx)
 		if err != nil {
 			return nil, err
 		}
 		stable := true
-		for _, p := range progress.Partitions {
+		for _, p := range progress {
 			if _, ok := below[p.Partition]; !ok {
 				below[p.Partition] = max(p.End, p.WaitingEnd)
 			}
@@ -230,8 +227,6 @@ func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position)
 		if err := c.allowRewind(g.Address); err != nil {
 			return err
 		}
-		// A repeated rewind to the end would skip the records published in between.
-		_, err := c.s.ops(g).Rewind(ctx, &datagrouppb.RewindRequest{Group: g.ref(), To: kernelpb.NewPosition(to)}, rpc.Once)
-		return err
+		return c.s.ops(g).Rewind(ctx, to)
 	})
 }

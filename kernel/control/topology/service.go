@@ -42,6 +42,8 @@ type Config struct {
 	// AutoCreatePartitions partitions.
 	AutoCreateTopics     bool
 	AutoCreatePartitions int32
+	// SpreadByDefault gives placement=spread to the topics that are created with several partitions.
+	SpreadByDefault bool
 	// AutoCreateQueues lets a publish to the default exchange create the queue.
 	AutoCreateQueues bool
 	Limits           Limits

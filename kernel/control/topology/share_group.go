@@ -3,6 +3,7 @@ package topology
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -75,7 +76,7 @@ func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicI
 	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.ShareGroupAddress) bool {
 		return a.Kind != kernel.Filter && c.MayReadTopic(a.Kind, a.Topic)
 	})
-	return addr, cmp.Or(c.checkGroup(addr), c.checkOwner(t), checkShareable(t))
+	return addr, cmp.Or(c.checkGroup(addr), c.checkOwner(t))
 }
 
 // openShareGroup returns a group after creating it or updating its delivery limit. Heartbeats
@@ -121,13 +122,13 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 	if !ok {
 		return g, errClosed
 	}
-	c.s.sync(ctx, g.topic.Location, g.Topic)
+	c.s.syncTopic(ctx, g.topic)
 	return g, nil
 }
 
 // OpenShareGroup creates a share group unless it exists. Errors: CodeInvalidName,
 // CodeAccessRefused, CodeNotFound (topic), CodeNotAllowed (too many groups), CodePressure,
-// CodeInvalid (the topic is spread).
+// CodePrecondition (the topic is spread, and the order needs one leader).
 func (c *Client) OpenShareGroup(spec ShareGroupSpec) error {
 	return c.call(func(ctx context.Context) error {
 		_, err := c.openShareGroup(ctx, spec, false)
@@ -167,7 +168,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 					queries[t.Location] = &query{}
 				}
 				q := queries[t.Location]
-				q.Groups, q.indexes = append(q.Groups, shareGroup{g, t, state.Revision()}.ref()), append(q.indexes, len(list))
+				q.Groups, q.indexes = append(q.Groups, &datagrouppb.ShareGroup{Topic: t.ID[:], Group: []byte(g.Address.Group)}), append(q.indexes, len(list))
 				list = append(list, ShareGroupInfo{Group: addr.Group, Topic: plain, CreatedByKafka: metacache.CreatedByKafka(g)})
 			}
 		})
@@ -200,8 +201,7 @@ func (c *Client) ShareGroupOffsets(name string, topic kernel.TopicID) (partition
 		if err != nil || !ok {
 			return err
 		}
-		resp, err := c.s.ops(g).Progress(ctx, g.ref())
-		partitions = resp.GetPartitions()
+		partitions, err = c.s.ops(g).Progress(ctx)
 		return closedIfMissing(err)
 	})
 	return partitions, err
@@ -219,7 +219,12 @@ func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int
 		if err != nil {
 			return err
 		}
-		_, err = c.s.ops(g).Rewind(ctx, &datagrouppb.RewindRequest{Group: g.ref(), Offsets: offsets, IfUnused: true})
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(offsets)), func(p int32) bool { return p >= 0 && p < g.topic.Partitions }) {
+			return kernel.Errorf(kernel.CodeNotFound, KindGroup, spec.Group, "the group has none of these partitions")
+		}
+		if err = closedIfMissing(c.s.ops(g).SetOffsets(ctx, offsets)); err == errClosed {
+			return err
+		}
 		return c.Audited("group.rewind", g.Address.String(), err)
 	})
 }

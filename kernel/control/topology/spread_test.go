@@ -15,29 +15,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 func spreadSpec(name string, partitions int32) topology.TopicSpec {
 	return topology.TopicSpec{Name: name, Partitions: partitions, Retention: kernel.RetainWeek, Config: kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread}}
-}
-
-// openWithGroups opens a node that leads the given number of data groups.
-func openWithGroups(t *testing.T, dir string, groups int) *broker.Broker {
-	t.Helper()
-	b := brokertest.Open(t, dir, func(cfg *broker.Config) { cfg.Cluster.Listen, cfg.Cluster.DataGroups = "127.0.0.1:0", groups })
-	brokertest.Until(t, "all data groups are ready", func() bool {
-		ready := 0
-		b.Controller.State().DataGroups(func(g *catalog.DataGroup) { // placement reads this state, which follows the view
-			if _, leads := b.Host.Leader(kernel.Location{Group: g.ID}); leads && g.Ready {
-				ready++
-			}
-		})
-		return ready == groups
-	})
-	return b
 }
 
 // checkSpread checks the number of a topic's partitions in each data group, and that each is
@@ -81,14 +64,14 @@ func measureTopic(t *testing.T, b *broker.Broker, topic *kernel.Topic) status.To
 func TestSpreadTopic(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
-	b := openWithGroups(t, dir, 2)
+	b := brokertest.OpenWithGroups(t, dir, 2)
 	c := brokertest.Connect(t, b)
 	_, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 4))
 	brokertest.Must(t, err)
 	produceToEach(t, c, checkSpread(t, b, "wide", 2, 2), 0)
 	brokertest.Close(t, b)
 
-	b = openWithGroups(t, dir, 3)
+	b = brokertest.OpenWithGroups(t, dir, 3)
 	c = brokertest.Connect(t, b)
 	brokertest.Must(t, c.AddPartitions("wide", 6, false))
 	topic := checkSpread(t, b, "wide", 2, 2, 2)
@@ -140,7 +123,7 @@ func TestSpreadTopic(t *testing.T) {
 // TestPublishToSpreadTopic checks that routed messages reach the partitions that they reach in
 // an ordinary topic, and that MQTT subscriptions get the batches of all partitions.
 func TestPublishToSpreadTopic(t *testing.T) {
-	b := openWithGroups(t, t.TempDir(), 3)
+	b := brokertest.OpenWithGroups(t, t.TempDir(), 3)
 	c := brokertest.Connect(t, b)
 	wide, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 6))
 	brokertest.Must(t, err)
@@ -170,56 +153,135 @@ func TestPublishToSpreadTopic(t *testing.T) {
 	shared.Wait(t, 21)
 }
 
-// TestSpreadTopicRefusals checks, on a node with one data group, the requests that need a single
-// leader or would change the placement.
-func TestSpreadTopicRefusals(t *testing.T) {
-	b := brokertest.Open(t, t.TempDir())
-	c := brokertest.Connect(t, b)
-	topic, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 2))
-	brokertest.Must(t, err)
-	_, err = c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "narrow", Partitions: 2})
-	brokertest.Must(t, err)
-	refused := func(what string, err error, code kernel.Code) {
-		t.Helper()
-		if err == nil || kernel.CodeOf(err) != code || !strings.Contains(err.Error(), kernel.Placement) {
-			t.Errorf("%s: got %v, want code %d and the setting's name", what, err, code)
+// spreadRules sets placements, and checks the errors of what conflicts with them.
+type spreadRules struct {
+	t *testing.T
+	b *broker.Broker
+	c *broker.Conn
+}
+
+func newSpreadRules(t *testing.T, b *broker.Broker) spreadRules {
+	return spreadRules{t, b, brokertest.Connect(t, b)}
+}
+
+func (r spreadRules) create(name string, partitions int32, config kernel.TopicConfig) *kernel.Topic {
+	r.t.Helper()
+	topic, err := r.c.CreateTopic(brokertest.Soon(r.t), topology.TopicSpec{Name: name, Partitions: partitions, Config: config})
+	brokertest.Must(r.t, err)
+	return topic
+}
+
+func (r spreadRules) place(name, placement string) error {
+	return r.c.AlterConfig(brokertest.Soon(r.t), topology.KindTopic, name, kernel.ConfigUpdate{Changes: []kernel.ConfigChange{{Name: kernel.Placement, Value: placement}}})
+}
+
+func (r spreadRules) refused(err error, feature string) {
+	r.t.Helper()
+	if err == nil || kernel.CodeOf(err) != kernel.CodePrecondition || !strings.Contains(err.Error(), "placement=spread") || !strings.Contains(err.Error(), feature) {
+		r.t.Errorf("got %v, want CodePrecondition that names placement=spread and %s", err, feature)
+	}
+}
+
+func TestWhatNeedsOneLeaderIsRefusedWhicheverIsSetFirst(t *testing.T) {
+	r := newSpreadRules(t, brokertest.Open(t, t.TempDir()))
+	for i, c := range []struct {
+		setting string
+		value   any
+		feature string
+	}{
+		{"max-length", int64(5), "max-length"}, {"max-length-bytes", int64(5), "max-length-bytes"}, {"max-priority", int64(5), "max-priority"},
+		{"order-by", "header:id", "order-by"}, {"single-active-consumer", true, "single-active-consumer"}, {"queue-type", "stream", "stream"},
+	} {
+		for _, name := range []string{fmt.Sprint("own", i), fmt.Sprint("$share/g/other", i)} {
+			topic := strings.TrimPrefix(name, "$share/g/")
+			declare := func() error {
+				_, err := r.c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: name, Durable: true, Arguments: fieldtable.Table{{Name: "x-" + c.setting, Value: c.value}}})
+				return err
+			}
+			r.create(topic, 2, kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread})
+			r.refused(declare(), c.feature)
+			brokertest.Must(t, r.place(topic, kernel.PlacementSingle))
+			brokertest.Must(t, declare())
+			r.refused(r.place(topic, kernel.PlacementSpread), c.feature)
 		}
-	}
-	for _, name := range []string{"wide", "$share/g/wide"} {
-		_, err := c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: name, Durable: true})
-		refused("declare "+name, err, kernel.CodeInvalid)
-		addr, err := c.Address(name)
-		brokertest.Must(t, err)
-		for _, create := range []bool{false, true} {
-			_, err = c.Join(brokertest.Soon(t), addr, kernel.ConsumerOptions{Create: create}, brokertest.NewInbox())
-			refused("consume "+name, err, kernel.CodeInvalid)
-		}
-	}
-	s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "reader", false, time.Hour)
-	for _, filter := range []string{"$queue/wide", "$share/wide/wide"} {
-		out, err := s.Subscribe(brokertest.Soon(t), []session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: 1}, To: brokertest.NewInbox()}})
-		brokertest.Must(t, err)
-		refused("subscribe to "+filter, out[0].Err, kernel.CodeInvalid)
-	}
-	refused("Kafka share group", c.OpenShareGroup(topology.ShareGroupSpec{Group: "g", Topic: topic.ID, MaxDeliveries: 1}), kernel.CodeInvalid)
-	_, err = c.PutRoute(kernel.TopicRoute{Name: "r", Topic: "wide", Template: "out", User: "guest"}, false)
-	refused("route", err, kernel.CodeInvalid)
-	if n := b.View.State().ShareGroupCount(topic.ID); n != 0 {
-		t.Errorf("the topic has %d share groups, want 0", n)
 	}
 
-	alter := func(name string, replace bool, changes ...kernel.ConfigChange) error {
-		return c.AlterConfig(brokertest.Soon(t), topology.KindTopic, name, kernel.ConfigUpdate{Replace: replace, Changes: changes})
+	topic := r.create("consumed", 2, nil)
+	brokertest.DeclareQueue(t, r.c, topology.QueueSpec{Name: "consumed", Durable: true})
+	for feature, opt := range map[string]kernel.ConsumerOptions{
+		"exclusive": {Exclusive: true}, "x-stream-offset": {Replay: &kernel.Replay{From: kernel.Position{Kind: kernel.AtStart}}},
+	} {
+		m, _ := brokertest.Consume(t, r.c, "consumed", opt, 1)
+		r.refused(r.place("consumed", kernel.PlacementSpread), feature)
+		m.Leave()
+		brokertest.Must(t, r.place("consumed", kernel.PlacementSpread))
+		_, err := r.c.Join(brokertest.Soon(t), kernel.QueueAddress(kernel.DefaultTenant, "consumed"), opt, brokertest.NewInbox())
+		r.refused(err, feature)
+		brokertest.Must(t, r.place("consumed", kernel.PlacementSingle))
 	}
-	refused("set single", alter("wide", true, kernel.ConfigChange{Name: kernel.Placement, Value: kernel.PlacementSingle}), kernel.CodeInvalid)
-	refused("delete the setting", alter("wide", false, kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}), kernel.CodeInvalid)
-	refused("set spread", alter("narrow", false, kernel.ConfigChange{Name: kernel.Placement, Value: kernel.PlacementSpread}), kernel.CodeInvalid)
-	brokertest.Must(t, alter("wide", true, kernel.ConfigChange{Name: kernel.RetentionMs, Value: "60000"}))
-	if now, _ := c.Topic("wide"); !now.Config.Spreads() {
+
+	brokertest.Must(t, r.place("consumed", kernel.PlacementSpread))
+	kafka := topology.ShareGroupSpec{Group: "k", Topic: topic.ID, MaxDeliveries: 1}
+	brokertest.Must(t, r.c.OpenShareGroup(kafka))
+	kafka.Arguments = []kernel.Argument{{Name: "x-order-by", Value: "header:id"}}
+	r.refused(r.c.OpenShareGroup(kafka), "order-by")
+	r.refused(r.c.AlterConfig(brokertest.Soon(t), topology.KindGroup, "k", kernel.ConfigUpdate{
+		Changes: []kernel.ConfigChange{{Name: queuesettings.KafkaOrderBy, Value: "header:id"}},
+	}), queuesettings.KafkaOrderBy)
+}
+
+func TestPoliciesCannotLimitQueuesOfSpreadTopics(t *testing.T) {
+	r := newSpreadRules(t, brokertest.Open(t, t.TempDir()))
+	spread := kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread}
+	r.create("wide", 2, spread)
+	brokertest.DeclareQueue(t, r.c, topology.QueueSpec{Name: "wide", Durable: true})
+	limit := brokertest.PolicyOf("limit", ".*", kernel.PolicyAll, queuesettings.MaxLength, 5)
+	r.refused(r.b.Topology.PutPolicy(brokertest.Soon(t), limit), queuesettings.MaxLength)
+
+	exception := brokertest.PolicyOf("exception", "^wide$", kernel.PolicyAll, queuesettings.MessageTTL, 60_000)
+	exception.Priority = 1
+	brokertest.PutPolicy(t, r.b, exception)
+	brokertest.PutPolicy(t, r.b, limit)
+	r.refused(r.b.Topology.DropPolicy(brokertest.Soon(t), kernel.DefaultTenant, false, "exception"), queuesettings.MaxLength)
+	r.create("later", 2, spread)
+	_, err := r.c.DeclareQueue(brokertest.Soon(t), topology.QueueSpec{Name: "later", Durable: true})
+	r.refused(err, queuesettings.MaxLength)
+
+	pin := brokertest.PolicyOf("pin", "^pinned$", kernel.PolicyAll, queuesettings.DataGroup, 1)
+	pin.Priority = 1
+	brokertest.PutPolicy(t, r.b, pin)
+	_, err = r.c.CreateTopic(brokertest.Soon(t), spreadSpec("pinned", 2))
+	r.refused(err, queuesettings.DataGroup)
+	r.create("pinned", 2, nil)
+	r.refused(r.place("pinned", kernel.PlacementSpread), queuesettings.DataGroup)
+}
+
+func TestTopicInSeveralDataGroupsStaysSpread(t *testing.T) {
+	r := newSpreadRules(t, brokertest.OpenWithGroups(t, t.TempDir(), 2))
+	r.create("wide", 2, kernel.TopicConfig{kernel.Placement: kernel.PlacementSpread})
+	alter := func(replace bool, change kernel.ConfigChange) error {
+		return r.c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{Replace: replace, Changes: []kernel.ConfigChange{change}})
+	}
+	brokertest.WantCode(t, r.place("wide", kernel.PlacementSingle), kernel.CodeInvalid)
+	brokertest.WantCode(t, alter(false, kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}), kernel.CodeInvalid)
+	brokertest.Must(t, alter(true, kernel.ConfigChange{Name: kernel.RetentionMs, Value: "60000"}))
+	if now, _ := r.c.Topic("wide"); !now.Config.Spreads() {
 		t.Errorf("config after replacing the settings = %v, want the placement kept", now.Config)
 	}
+}
 
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("pin", "^pinned$", kernel.PolicyAll, queuesettings.DataGroup, 1))
-	_, err = c.CreateTopic(brokertest.Soon(t), spreadSpec("pinned", 2))
-	refused("create under a data-group policy", err, kernel.CodePrecondition)
+func TestDefaultPlacementSpreadsTopicsWithSeveralPartitions(t *testing.T) {
+	r := newSpreadRules(t, brokertest.Open(t, t.TempDir(), func(cfg *broker.Config) {
+		cfg.Settings = broker.DefaultSettings()
+		cfg.Settings.SpreadByDefault = true
+	}))
+	brokertest.PutPolicy(t, r.b, brokertest.PolicyOf("pin", "^pinned$", kernel.PolicyAll, queuesettings.DataGroup, 1))
+	for _, topic := range []*kernel.Topic{
+		r.create("several", 2, nil), r.create("one", 1, nil), r.create("pinned", 2, nil),
+		r.create("single", 2, kernel.TopicConfig{kernel.Placement: kernel.PlacementSingle}),
+	} {
+		if want := topic.Name == "several"; topic.Config.Spreads() != want || (topic.Spread != nil) != want {
+			t.Errorf("topic %s has config %v and data groups %v, want spread: %t", topic.Name, topic.Config, topic.Spread, want)
+		}
+	}
 }

@@ -22,7 +22,7 @@ type SubscriptionGroup struct {
 // Subscribe creates the missing groups of a session in one command and adds holder to
 // them. All groups must be in one tenant. It is idempotent and checks no permissions. The result
 // has one error for each group: nil, CodeNotFound, CodeInvalidName, CodeLocked, CodeAccessRefused,
-// CodeLimit, CodePressure, CodeInvalid (the topic is spread) or that of the command.
+// CodeLimit, CodePressure or that of the command.
 //
 // A group that starts at the end has its position once its leader has applied the command, which
 // precedes any later append. Join returns CodeNotFound if a shared group was being deleted.
@@ -62,7 +62,7 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 	case ok:
 		ch.rlock(lockTopic, addr.Topic) // sessions that add holders do not conflict
 	case !sub.Create:
-		return cmp.Or(checkShareable(g.topic), NoQueue(addr.Tenant, addr.Topic))
+		return NoQueue(addr.Tenant, addr.Topic)
 	default:
 		ch.lockShareGroup(addr)
 		if err := ch.createReader(subscriptionGroup(addr, false), kernel.RetainUsed, sub.Isolated); err != nil {
@@ -108,7 +108,7 @@ func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []Subsc
 		switch g, ok := findGroup(state, sub.Address); {
 		case ok && g.unsubscribed(state):
 			ctx, cancel := context.WithTimeout(ctx, syncTimeout)
-			_, _ = s.ops(g).DeleteIdle(ctx, g.ref()) // on failure the leader does it in the background
+			_ = s.ops(g).DeleteIdle(ctx) // on failure the leader does it in the background
 			cancel()
 		case g.topic != nil && unread(state, g.topic):
 			topics = append(topics, g.topic.ID)

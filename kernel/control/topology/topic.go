@@ -6,7 +6,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
-	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -38,9 +37,8 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 		}
 		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: ch.isolates(c, spec.Name)}
 		// An operator imports definitions, in which the policy may be newer than the topic.
-		if id, _ := ch.requestedGroup(t); id != 0 && t.Config.Spreads() && !c.operator {
-			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name,
-				"%s=%s conflicts with a policy that sets %s=%d", kernel.Placement, kernel.PlacementSpread, queuesettings.DataGroup, id)
+		if err := ch.checkUnpinned(t); err != nil && t.Config.Spreads() && !c.operator {
+			return err
 		}
 		return ch.createTopic(t)
 	})
@@ -80,7 +78,7 @@ func (c *Client) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topi
 
 // changeTopic replaces a topic that Kafka clients can see by the result of fn, unless that is
 // nil. It needs configure permission.
-func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kernel.Topic, error)) error {
+func (c *Client) changeTopic(name, action string, fn func(*change, *kernel.Topic) (*kernel.Topic, error)) error {
 	if err := c.Allow(kernel.Configure, KindTopic, name); err != nil {
 		return err
 	}
@@ -94,7 +92,7 @@ func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kerne
 		if err := c.allowKeeping(t); err != nil {
 			return err
 		}
-		next, err = fn(t)
+		next, err = fn(ch, t)
 		if next != nil {
 			ch.add(catalog.PutTopic{Topic: *next})
 		}
@@ -114,7 +112,7 @@ func (c *Client) changeTopic(name, action string, fn func(*kernel.Topic) (*kerne
 // CodeAccessRefused, CodeNotFound, CodeLocked, CodeInvalid (count is not above the current
 // one, or above the limit) and CodePrecondition (the topic was created as a queue).
 func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
-	return c.changeTopic(name, "topic.add_partitions", func(t *kernel.Topic) (*kernel.Topic, error) {
+	return c.changeTopic(name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		switch limit := c.s.cfg.Limits.Partitions; {
 		case t.Queue != nil && !t.Log:
 			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order")

@@ -69,15 +69,6 @@ func spread(s *catalog.State, groups []uint32, count int32) []uint32 {
 	return groups
 }
 
-// checkShareable returns CodeInvalid if t, which may be nil, cannot have share groups.
-func checkShareable(t *kernel.Topic) error {
-	if t == nil || t.Spread == nil {
-		return nil
-	}
-	return kernel.Errorf(kernel.CodeInvalid, "topic", t.Name,
-		"topic '%s' has %s=%s, but queues, share groups and routes need all partitions in one data group", t.Name, kernel.Placement, kernel.PlacementSpread)
-}
-
 // release stops counting topics that were committed or abandoned.
 func (p *placer) release(topics []*kernel.Topic) {
 	if len(topics) == 0 {

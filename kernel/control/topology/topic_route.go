@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// A topic route is an owner group whose only consumer, a republisher, runs at the group's
-// leader. The definition is part of the group, so both are created and deleted together.
+// A topic route is an owner group whose only consumers, republishers, run at the topic's
+// leaders. The definition is part of the group, so both are created and deleted together.
 
 const (
 	kindRoute = "route"
@@ -118,7 +118,7 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 	if err != nil {
 		return false, err
 	}
-	c.s.sync(c.s.ctx, t.Location, t.ID)
+	c.s.syncTopic(c.s.ctx, t)
 	return created, nil
 }
 

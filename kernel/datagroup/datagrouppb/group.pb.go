@@ -30,7 +30,8 @@ type ShareGroup struct {
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"` // kernel.TopicID
 	Group         []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"` // kernel.ShareGroupAddress.Group
 	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	Created       uint64                 `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"` // if set, a share group with another creation revision is not found
+	Created       uint64                 `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"`              // if set, a share group with another creation revision is not found
+	Partitions    []int32                `protobuf:"varint,5,rep,packed,name=partitions,proto3" json:"partitions,omitempty"` // nor is one that lacks any of these in the data group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -91,6 +92,13 @@ func (x *ShareGroup) GetCreated() uint64 {
 		return x.Created
 	}
 	return 0
+}
+
+func (x *ShareGroup) GetPartitions() []int32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
 }
 
 // TopicPartition names a partition.
@@ -252,12 +260,13 @@ func (x *CountRequest) GetTouch() bool {
 
 // Counts describes a share group. A stream has its length as ready, and its readers as consumers.
 type Counts struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ready         int64                  `protobuf:"varint,1,opt,name=ready,proto3" json:"ready,omitempty"`
-	Held          int64                  `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"`           // delivered and not settled
-	Consumers     int32                  `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"` // without pull consumers
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Ready          int64                  `protobuf:"varint,1,opt,name=ready,proto3" json:"ready,omitempty"`
+	Held           int64                  `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"`                                             // delivered and not settled
+	Consumers      int32                  `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"`                                   // without pull consumers
+	NeedsOneLeader bool                   `protobuf:"varint,4,opt,name=needs_one_leader,json=needsOneLeader,proto3" json:"needs_one_leader,omitempty"` // a consumer is exclusive or replays the log
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Counts) Reset() {
@@ -309,6 +318,13 @@ func (x *Counts) GetConsumers() int32 {
 		return x.Consumers
 	}
 	return 0
+}
+
+func (x *Counts) GetNeedsOneLeader() bool {
+	if x != nil {
+		return x.NeedsOneLeader
+	}
+	return false
 }
 
 type CountConsumersRequest struct {
@@ -813,7 +829,8 @@ func (x *Progress) GetWaitingEnd() int64 {
 	return 0
 }
 
-type StatesRequest struct {
+// RecordsRequest names records of one partition in a share group.
+type RecordsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Partition     int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -822,20 +839,20 @@ type StatesRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StatesRequest) Reset() {
-	*x = StatesRequest{}
+func (x *RecordsRequest) Reset() {
+	*x = RecordsRequest{}
 	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StatesRequest) String() string {
+func (x *RecordsRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StatesRequest) ProtoMessage() {}
+func (*RecordsRequest) ProtoMessage() {}
 
-func (x *StatesRequest) ProtoReflect() protoreflect.Message {
+func (x *RecordsRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -847,26 +864,26 @@ func (x *StatesRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use StatesRequest.ProtoReflect.Descriptor instead.
-func (*StatesRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use RecordsRequest.ProtoReflect.Descriptor instead.
+func (*RecordsRequest) Descriptor() ([]byte, []int) {
 	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
-func (x *StatesRequest) GetGroup() *ShareGroup {
+func (x *RecordsRequest) GetGroup() *ShareGroup {
 	if x != nil {
 		return x.Group
 	}
 	return nil
 }
 
-func (x *StatesRequest) GetPartition() int32 {
+func (x *RecordsRequest) GetPartition() int32 {
 	if x != nil {
 		return x.Partition
 	}
 	return 0
 }
 
-func (x *StatesRequest) GetOffsets() []int64 {
+func (x *RecordsRequest) GetOffsets() []int64 {
 	if x != nil {
 		return x.Offsets
 	}
@@ -917,6 +934,50 @@ func (x *StatesResponse) GetStates() []string {
 	return nil
 }
 
+type AvailableResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Available     []bool                 `protobuf:"varint,1,rep,packed,name=available,proto3" json:"available,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AvailableResponse) Reset() {
+	*x = AvailableResponse{}
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AvailableResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AvailableResponse) ProtoMessage() {}
+
+func (x *AvailableResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AvailableResponse.ProtoReflect.Descriptor instead.
+func (*AvailableResponse) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AvailableResponse) GetAvailable() []bool {
+	if x != nil {
+		return x.Available
+	}
+	return nil
+}
+
 type DeleteRecordsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     *TopicPartition        `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -928,7 +989,7 @@ type DeleteRecordsRequest struct {
 
 func (x *DeleteRecordsRequest) Reset() {
 	*x = DeleteRecordsRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1001,7 @@ func (x *DeleteRecordsRequest) String() string {
 func (*DeleteRecordsRequest) ProtoMessage() {}
 
 func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1014,7 @@ func (x *DeleteRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteRecordsRequest) GetPartition() *TopicPartition {
@@ -986,7 +1047,7 @@ type DeleteRecordsResponse struct {
 
 func (x *DeleteRecordsResponse) Reset() {
 	*x = DeleteRecordsResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1059,7 @@ func (x *DeleteRecordsResponse) String() string {
 func (*DeleteRecordsResponse) ProtoMessage() {}
 
 func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1072,7 @@ func (x *DeleteRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRecordsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteRecordsResponse) GetStart() int64 {
@@ -1033,7 +1094,7 @@ type CheckCapacityRequest struct {
 
 func (x *CheckCapacityRequest) Reset() {
 	*x = CheckCapacityRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1045,7 +1106,7 @@ func (x *CheckCapacityRequest) String() string {
 func (*CheckCapacityRequest) ProtoMessage() {}
 
 func (x *CheckCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1058,7 +1119,7 @@ func (x *CheckCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckCapacityRequest.ProtoReflect.Descriptor instead.
 func (*CheckCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CheckCapacityRequest) GetPartitions() []*TopicPartition {
@@ -1100,7 +1161,7 @@ type MatchInboxRequest struct {
 
 func (x *MatchInboxRequest) Reset() {
 	*x = MatchInboxRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1173,7 @@ func (x *MatchInboxRequest) String() string {
 func (*MatchInboxRequest) ProtoMessage() {}
 
 func (x *MatchInboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1186,7 @@ func (x *MatchInboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchInboxRequest.ProtoReflect.Descriptor instead.
 func (*MatchInboxRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MatchInboxRequest) GetTopic() []byte {
@@ -1158,7 +1219,7 @@ type MatchInboxResponse struct {
 
 func (x *MatchInboxResponse) Reset() {
 	*x = MatchInboxResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1231,7 @@ func (x *MatchInboxResponse) String() string {
 func (*MatchInboxResponse) ProtoMessage() {}
 
 func (x *MatchInboxResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1244,7 @@ func (x *MatchInboxResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchInboxResponse.ProtoReflect.Descriptor instead.
 func (*MatchInboxResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MatchInboxResponse) GetMatched() bool {
@@ -1203,7 +1264,7 @@ type OffsetsRequest struct {
 
 func (x *OffsetsRequest) Reset() {
 	*x = OffsetsRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1276,7 @@ func (x *OffsetsRequest) String() string {
 func (*OffsetsRequest) ProtoMessage() {}
 
 func (x *OffsetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1289,7 @@ func (x *OffsetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsRequest.ProtoReflect.Descriptor instead.
 func (*OffsetsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *OffsetsRequest) GetQueries() []*OffsetsRequest_Query {
@@ -1255,7 +1316,7 @@ type OffsetsResponse struct {
 
 func (x *OffsetsResponse) Reset() {
 	*x = OffsetsResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1328,7 @@ func (x *OffsetsResponse) String() string {
 func (*OffsetsResponse) ProtoMessage() {}
 
 func (x *OffsetsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1341,7 @@ func (x *OffsetsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsResponse.ProtoReflect.Descriptor instead.
 func (*OffsetsResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *OffsetsResponse) GetAnswers() []*OffsetsResponse_Answer {
@@ -1311,7 +1372,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1384,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1397,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReadRequest) GetParts() []*ReadRequest_Part {
@@ -1384,7 +1445,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1457,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1470,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReadResponse) GetParts() []*ReadResponse_Part {
@@ -1442,7 +1503,7 @@ type WriteMarkersRequest struct {
 
 func (x *WriteMarkersRequest) Reset() {
 	*x = WriteMarkersRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1515,7 @@ func (x *WriteMarkersRequest) String() string {
 func (*WriteMarkersRequest) ProtoMessage() {}
 
 func (x *WriteMarkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1528,7 @@ func (x *WriteMarkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkersRequest.ProtoReflect.Descriptor instead.
 func (*WriteMarkersRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WriteMarkersRequest) GetPartitions() []*TopicPartition {
@@ -1536,7 +1597,7 @@ type DescribeProducersRequest struct {
 
 func (x *DescribeProducersRequest) Reset() {
 	*x = DescribeProducersRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1609,7 @@ func (x *DescribeProducersRequest) String() string {
 func (*DescribeProducersRequest) ProtoMessage() {}
 
 func (x *DescribeProducersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1622,7 @@ func (x *DescribeProducersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeProducersRequest.ProtoReflect.Descriptor instead.
 func (*DescribeProducersRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DescribeProducersRequest) GetPartitions() []*TopicPartition {
@@ -1587,7 +1648,7 @@ type DescribeProducersResponse struct {
 
 func (x *DescribeProducersResponse) Reset() {
 	*x = DescribeProducersResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1660,7 @@ func (x *DescribeProducersResponse) String() string {
 func (*DescribeProducersResponse) ProtoMessage() {}
 
 func (x *DescribeProducersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1673,7 @@ func (x *DescribeProducersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeProducersResponse.ProtoReflect.Descriptor instead.
 func (*DescribeProducersResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DescribeProducersResponse) GetPartitions() []*DescribeProducersResponse_Partition {
@@ -1640,7 +1701,7 @@ type Producer struct {
 
 func (x *Producer) Reset() {
 	*x = Producer{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1652,7 +1713,7 @@ func (x *Producer) String() string {
 func (*Producer) ProtoMessage() {}
 
 func (x *Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1665,7 +1726,7 @@ func (x *Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Producer.ProtoReflect.Descriptor instead.
 func (*Producer) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Producer) GetId() int64 {
@@ -1743,7 +1804,7 @@ type OffsetsRequest_Query struct {
 
 func (x *OffsetsRequest_Query) Reset() {
 	*x = OffsetsRequest_Query{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1755,7 +1816,7 @@ func (x *OffsetsRequest_Query) String() string {
 func (*OffsetsRequest_Query) ProtoMessage() {}
 
 func (x *OffsetsRequest_Query) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1768,7 +1829,7 @@ func (x *OffsetsRequest_Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsRequest_Query.ProtoReflect.Descriptor instead.
 func (*OffsetsRequest_Query) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *OffsetsRequest_Query) GetPartition() *TopicPartition {
@@ -1810,7 +1871,7 @@ type OffsetsResponse_Answer struct {
 
 func (x *OffsetsResponse_Answer) Reset() {
 	*x = OffsetsResponse_Answer{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +1883,7 @@ func (x *OffsetsResponse_Answer) String() string {
 func (*OffsetsResponse_Answer) ProtoMessage() {}
 
 func (x *OffsetsResponse_Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +1896,7 @@ func (x *OffsetsResponse_Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsResponse_Answer.ProtoReflect.Descriptor instead.
 func (*OffsetsResponse_Answer) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23, 0}
 }
 
 func (x *OffsetsResponse_Answer) GetOffset() int64 {
@@ -1870,7 +1931,7 @@ type ReadRequest_Part struct {
 
 func (x *ReadRequest_Part) Reset() {
 	*x = ReadRequest_Part{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +1943,7 @@ func (x *ReadRequest_Part) String() string {
 func (*ReadRequest_Part) ProtoMessage() {}
 
 func (x *ReadRequest_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +1956,7 @@ func (x *ReadRequest_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest_Part.ProtoReflect.Descriptor instead.
 func (*ReadRequest_Part) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24, 0}
 }
 
 func (x *ReadRequest_Part) GetPartition() *TopicPartition {
@@ -1935,7 +1996,7 @@ type ReadResponse_Part struct {
 
 func (x *ReadResponse_Part) Reset() {
 	*x = ReadResponse_Part{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2008,7 @@ func (x *ReadResponse_Part) String() string {
 func (*ReadResponse_Part) ProtoMessage() {}
 
 func (x *ReadResponse_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2021,7 @@ func (x *ReadResponse_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse_Part.ProtoReflect.Descriptor instead.
 func (*ReadResponse_Part) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25, 0}
 }
 
 func (x *ReadResponse_Part) GetNext() int64 {
@@ -2029,7 +2090,7 @@ type DescribeProducersResponse_Partition struct {
 
 func (x *DescribeProducersResponse_Partition) Reset() {
 	*x = DescribeProducersResponse_Partition{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2041,7 +2102,7 @@ func (x *DescribeProducersResponse_Partition) String() string {
 func (*DescribeProducersResponse_Partition) ProtoMessage() {}
 
 func (x *DescribeProducersResponse_Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2115,7 @@ func (x *DescribeProducersResponse_Partition) ProtoReflect() protoreflect.Messag
 
 // Deprecated: Use DescribeProducersResponse_Partition.ProtoReflect.Descriptor instead.
 func (*DescribeProducersResponse_Partition) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *DescribeProducersResponse_Partition) GetProducers() []*Producer {
@@ -2075,13 +2136,16 @@ var File_kernel_datagroup_datagrouppb_group_proto protoreflect.FileDescriptor
 
 const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\n" +
-	"(kernel/datagroup/datagrouppb/group.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"n\n" +
+	"(kernel/datagroup/datagrouppb/group.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"\x8e\x01\n" +
 	"\n" +
 	"ShareGroup\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x18\n" +
-	"\acreated\x18\x04 \x01(\x04R\acreated\"<\n" +
+	"\acreated\x18\x04 \x01(\x04R\acreated\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x05 \x03(\x05R\n" +
+	"partitions\"<\n" +
 	"\x0eTopicPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x05R\x05index\"A\n" +
@@ -2090,11 +2154,12 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"Y\n" +
 	"\fCountRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x14\n" +
-	"\x05touch\x18\x02 \x01(\bR\x05touch\"P\n" +
+	"\x05touch\x18\x02 \x01(\bR\x05touch\"z\n" +
 	"\x06Counts\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x03R\x05ready\x12\x12\n" +
 	"\x04held\x18\x02 \x01(\x03R\x04held\x12\x1c\n" +
-	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\"N\n" +
+	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\x12(\n" +
+	"\x10needs_one_leader\x18\x04 \x01(\bR\x0eneedsOneLeader\"N\n" +
 	"\x15CountConsumersRequest\x125\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1d.trivium.datagroup.ShareGroupR\x06groups\"6\n" +
 	"\x16CountConsumersResponse\x12\x1c\n" +
@@ -2135,13 +2200,15 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x05floor\x18\x04 \x01(\x03R\x05floor\x12\x1c\n" +
 	"\tunsettled\x18\x05 \x01(\x03R\tunsettled\x12\x1f\n" +
 	"\vwaiting_end\x18\x06 \x01(\x03R\n" +
-	"waitingEnd\"|\n" +
-	"\rStatesRequest\x123\n" +
+	"waitingEnd\"}\n" +
+	"\x0eRecordsRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x18\n" +
 	"\aoffsets\x18\x03 \x03(\x03R\aoffsets\"(\n" +
 	"\x0eStatesResponse\x12\x16\n" +
-	"\x06states\x18\x01 \x03(\tR\x06states\"\x8b\x01\n" +
+	"\x06states\x18\x01 \x03(\tR\x06states\"1\n" +
+	"\x11AvailableResponse\x12\x1c\n" +
+	"\tavailable\x18\x01 \x03(\bR\tavailable\"\x8b\x01\n" +
 	"\x14DeleteRecordsRequest\x12?\n" +
 	"\tpartition\x18\x01 \x01(\v2!.trivium.datagroup.TopicPartitionR\tpartition\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x16\n" +
@@ -2231,8 +2298,7 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x12transaction_offset\x18\x06 \x01(\x03R\x11transactionOffset\x12+\n" +
 	"\x11transaction_start\x18\a \x01(\x03R\x10transactionStart\x12-\n" +
 	"\x12transaction_number\x18\b \x01(\x04R\x11transactionNumber\x12)\n" +
-	"\x10transactional_id\x18\t \x01(\fR\x0ftransactionalId2\xda\n" +
-	"\n" +
+	"\x10transactional_id\x18\t \x01(\fR\x0ftransactionalId2\xf7\v\n" +
 	"\x05Group\x12=\n" +
 	"\x04Sync\x12\x1e.trivium.datagroup.SyncRequest\x1a\x15.trivium.kernel.Empty\x12C\n" +
 	"\x05Count\x12\x1f.trivium.datagroup.CountRequest\x1a\x19.trivium.datagroup.Counts\x12e\n" +
@@ -2242,8 +2308,10 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"DeleteIdle\x12\x1d.trivium.datagroup.ShareGroup\x1a\x15.trivium.kernel.Empty\x12J\n" +
 	"\x05Purge\x12\x1f.trivium.datagroup.PurgeRequest\x1a .trivium.datagroup.PurgeResponse\x12A\n" +
 	"\x06Rewind\x12 .trivium.datagroup.RewindRequest\x1a\x15.trivium.kernel.Empty\x12N\n" +
-	"\bProgress\x12\x1d.trivium.datagroup.ShareGroup\x1a#.trivium.datagroup.ProgressResponse\x12M\n" +
-	"\x06States\x12 .trivium.datagroup.StatesRequest\x1a!.trivium.datagroup.StatesResponse\x12b\n" +
+	"\bProgress\x12\x1d.trivium.datagroup.ShareGroup\x1a#.trivium.datagroup.ProgressResponse\x12N\n" +
+	"\x06States\x12!.trivium.datagroup.RecordsRequest\x1a!.trivium.datagroup.StatesResponse\x12T\n" +
+	"\tAvailable\x12!.trivium.datagroup.RecordsRequest\x1a$.trivium.datagroup.AvailableResponse\x12D\n" +
+	"\bWithdraw\x12!.trivium.datagroup.RecordsRequest\x1a\x15.trivium.kernel.Empty\x12b\n" +
 	"\rDeleteRecords\x12'.trivium.datagroup.DeleteRecordsRequest\x1a(.trivium.datagroup.DeleteRecordsResponse\x12O\n" +
 	"\rCheckCapacity\x12'.trivium.datagroup.CheckCapacityRequest\x1a\x15.trivium.kernel.Empty\x12Y\n" +
 	"\n" +
@@ -2266,7 +2334,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP() []byte {
 	return file_kernel_datagroup_datagrouppb_group_proto_rawDescData
 }
 
-var file_kernel_datagroup_datagrouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_kernel_datagroup_datagrouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_kernel_datagroup_datagrouppb_group_proto_goTypes = []any{
 	(*ShareGroup)(nil),                          // 0: trivium.datagroup.ShareGroup
 	(*TopicPartition)(nil),                      // 1: trivium.datagroup.TopicPartition
@@ -2282,32 +2350,33 @@ var file_kernel_datagroup_datagrouppb_group_proto_goTypes = []any{
 	(*RewindRequest)(nil),                       // 11: trivium.datagroup.RewindRequest
 	(*ProgressResponse)(nil),                    // 12: trivium.datagroup.ProgressResponse
 	(*Progress)(nil),                            // 13: trivium.datagroup.Progress
-	(*StatesRequest)(nil),                       // 14: trivium.datagroup.StatesRequest
+	(*RecordsRequest)(nil),                      // 14: trivium.datagroup.RecordsRequest
 	(*StatesResponse)(nil),                      // 15: trivium.datagroup.StatesResponse
-	(*DeleteRecordsRequest)(nil),                // 16: trivium.datagroup.DeleteRecordsRequest
-	(*DeleteRecordsResponse)(nil),               // 17: trivium.datagroup.DeleteRecordsResponse
-	(*CheckCapacityRequest)(nil),                // 18: trivium.datagroup.CheckCapacityRequest
-	(*MatchInboxRequest)(nil),                   // 19: trivium.datagroup.MatchInboxRequest
-	(*MatchInboxResponse)(nil),                  // 20: trivium.datagroup.MatchInboxResponse
-	(*OffsetsRequest)(nil),                      // 21: trivium.datagroup.OffsetsRequest
-	(*OffsetsResponse)(nil),                     // 22: trivium.datagroup.OffsetsResponse
-	(*ReadRequest)(nil),                         // 23: trivium.datagroup.ReadRequest
-	(*ReadResponse)(nil),                        // 24: trivium.datagroup.ReadResponse
-	(*WriteMarkersRequest)(nil),                 // 25: trivium.datagroup.WriteMarkersRequest
-	(*DescribeProducersRequest)(nil),            // 26: trivium.datagroup.DescribeProducersRequest
-	(*DescribeProducersResponse)(nil),           // 27: trivium.datagroup.DescribeProducersResponse
-	(*Producer)(nil),                            // 28: trivium.datagroup.Producer
-	nil,                                         // 29: trivium.datagroup.PurgeRequest.BelowEntry
-	nil,                                         // 30: trivium.datagroup.RewindRequest.OffsetsEntry
-	(*OffsetsRequest_Query)(nil),                // 31: trivium.datagroup.OffsetsRequest.Query
-	(*OffsetsResponse_Answer)(nil),              // 32: trivium.datagroup.OffsetsResponse.Answer
-	(*ReadRequest_Part)(nil),                    // 33: trivium.datagroup.ReadRequest.Part
-	(*ReadResponse_Part)(nil),                   // 34: trivium.datagroup.ReadResponse.Part
-	(*DescribeProducersResponse_Partition)(nil), // 35: trivium.datagroup.DescribeProducersResponse.Partition
-	(*kernelpb.Position)(nil),                   // 36: trivium.kernel.Position
-	(*kernelpb.Record)(nil),                     // 37: trivium.kernel.Record
-	(*kernelpb.Error)(nil),                      // 38: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),                      // 39: trivium.kernel.Empty
+	(*AvailableResponse)(nil),                   // 16: trivium.datagroup.AvailableResponse
+	(*DeleteRecordsRequest)(nil),                // 17: trivium.datagroup.DeleteRecordsRequest
+	(*DeleteRecordsResponse)(nil),               // 18: trivium.datagroup.DeleteRecordsResponse
+	(*CheckCapacityRequest)(nil),                // 19: trivium.datagroup.CheckCapacityRequest
+	(*MatchInboxRequest)(nil),                   // 20: trivium.datagroup.MatchInboxRequest
+	(*MatchInboxResponse)(nil),                  // 21: trivium.datagroup.MatchInboxResponse
+	(*OffsetsRequest)(nil),                      // 22: trivium.datagroup.OffsetsRequest
+	(*OffsetsResponse)(nil),                     // 23: trivium.datagroup.OffsetsResponse
+	(*ReadRequest)(nil),                         // 24: trivium.datagroup.ReadRequest
+	(*ReadResponse)(nil),                        // 25: trivium.datagroup.ReadResponse
+	(*WriteMarkersRequest)(nil),                 // 26: trivium.datagroup.WriteMarkersRequest
+	(*DescribeProducersRequest)(nil),            // 27: trivium.datagroup.DescribeProducersRequest
+	(*DescribeProducersResponse)(nil),           // 28: trivium.datagroup.DescribeProducersResponse
+	(*Producer)(nil),                            // 29: trivium.datagroup.Producer
+	nil,                                         // 30: trivium.datagroup.PurgeRequest.BelowEntry
+	nil,                                         // 31: trivium.datagroup.RewindRequest.OffsetsEntry
+	(*OffsetsRequest_Query)(nil),                // 32: trivium.datagroup.OffsetsRequest.Query
+	(*OffsetsResponse_Answer)(nil),              // 33: trivium.datagroup.OffsetsResponse.Answer
+	(*ReadRequest_Part)(nil),                    // 34: trivium.datagroup.ReadRequest.Part
+	(*ReadResponse_Part)(nil),                   // 35: trivium.datagroup.ReadResponse.Part
+	(*DescribeProducersResponse_Partition)(nil), // 36: trivium.datagroup.DescribeProducersResponse.Partition
+	(*kernelpb.Position)(nil),                   // 37: trivium.kernel.Position
+	(*kernelpb.Record)(nil),                     // 38: trivium.kernel.Record
+	(*kernelpb.Error)(nil),                      // 39: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),                      // 40: trivium.kernel.Empty
 }
 var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	0,  // 0: trivium.datagroup.CountRequest.group:type_name -> trivium.datagroup.ShareGroup
@@ -2315,28 +2384,28 @@ var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	0,  // 2: trivium.datagroup.CloseRequest.group:type_name -> trivium.datagroup.ShareGroup
 	4,  // 3: trivium.datagroup.CloseResponse.counts:type_name -> trivium.datagroup.Counts
 	0,  // 4: trivium.datagroup.PurgeRequest.group:type_name -> trivium.datagroup.ShareGroup
-	29, // 5: trivium.datagroup.PurgeRequest.below:type_name -> trivium.datagroup.PurgeRequest.BelowEntry
+	30, // 5: trivium.datagroup.PurgeRequest.below:type_name -> trivium.datagroup.PurgeRequest.BelowEntry
 	0,  // 6: trivium.datagroup.RewindRequest.group:type_name -> trivium.datagroup.ShareGroup
-	36, // 7: trivium.datagroup.RewindRequest.to:type_name -> trivium.kernel.Position
-	30, // 8: trivium.datagroup.RewindRequest.offsets:type_name -> trivium.datagroup.RewindRequest.OffsetsEntry
+	37, // 7: trivium.datagroup.RewindRequest.to:type_name -> trivium.kernel.Position
+	31, // 8: trivium.datagroup.RewindRequest.offsets:type_name -> trivium.datagroup.RewindRequest.OffsetsEntry
 	13, // 9: trivium.datagroup.ProgressResponse.partitions:type_name -> trivium.datagroup.Progress
-	0,  // 10: trivium.datagroup.StatesRequest.group:type_name -> trivium.datagroup.ShareGroup
+	0,  // 10: trivium.datagroup.RecordsRequest.group:type_name -> trivium.datagroup.ShareGroup
 	1,  // 11: trivium.datagroup.DeleteRecordsRequest.partition:type_name -> trivium.datagroup.TopicPartition
 	1,  // 12: trivium.datagroup.CheckCapacityRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	37, // 13: trivium.datagroup.CheckCapacityRequest.record:type_name -> trivium.kernel.Record
-	31, // 14: trivium.datagroup.OffsetsRequest.queries:type_name -> trivium.datagroup.OffsetsRequest.Query
-	32, // 15: trivium.datagroup.OffsetsResponse.answers:type_name -> trivium.datagroup.OffsetsResponse.Answer
-	33, // 16: trivium.datagroup.ReadRequest.parts:type_name -> trivium.datagroup.ReadRequest.Part
-	34, // 17: trivium.datagroup.ReadResponse.parts:type_name -> trivium.datagroup.ReadResponse.Part
+	38, // 13: trivium.datagroup.CheckCapacityRequest.record:type_name -> trivium.kernel.Record
+	32, // 14: trivium.datagroup.OffsetsRequest.queries:type_name -> trivium.datagroup.OffsetsRequest.Query
+	33, // 15: trivium.datagroup.OffsetsResponse.answers:type_name -> trivium.datagroup.OffsetsResponse.Answer
+	34, // 16: trivium.datagroup.ReadRequest.parts:type_name -> trivium.datagroup.ReadRequest.Part
+	35, // 17: trivium.datagroup.ReadResponse.parts:type_name -> trivium.datagroup.ReadResponse.Part
 	1,  // 18: trivium.datagroup.WriteMarkersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
 	1,  // 19: trivium.datagroup.DescribeProducersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	35, // 20: trivium.datagroup.DescribeProducersResponse.partitions:type_name -> trivium.datagroup.DescribeProducersResponse.Partition
+	36, // 20: trivium.datagroup.DescribeProducersResponse.partitions:type_name -> trivium.datagroup.DescribeProducersResponse.Partition
 	1,  // 21: trivium.datagroup.OffsetsRequest.Query.partition:type_name -> trivium.datagroup.TopicPartition
-	38, // 22: trivium.datagroup.OffsetsResponse.Answer.error:type_name -> trivium.kernel.Error
+	39, // 22: trivium.datagroup.OffsetsResponse.Answer.error:type_name -> trivium.kernel.Error
 	1,  // 23: trivium.datagroup.ReadRequest.Part.partition:type_name -> trivium.datagroup.TopicPartition
-	38, // 24: trivium.datagroup.ReadResponse.Part.error:type_name -> trivium.kernel.Error
-	28, // 25: trivium.datagroup.DescribeProducersResponse.Partition.producers:type_name -> trivium.datagroup.Producer
-	38, // 26: trivium.datagroup.DescribeProducersResponse.Partition.error:type_name -> trivium.kernel.Error
+	39, // 24: trivium.datagroup.ReadResponse.Part.error:type_name -> trivium.kernel.Error
+	29, // 25: trivium.datagroup.DescribeProducersResponse.Partition.producers:type_name -> trivium.datagroup.Producer
+	39, // 26: trivium.datagroup.DescribeProducersResponse.Partition.error:type_name -> trivium.kernel.Error
 	2,  // 27: trivium.datagroup.Group.Sync:input_type -> trivium.datagroup.SyncRequest
 	3,  // 28: trivium.datagroup.Group.Count:input_type -> trivium.datagroup.CountRequest
 	5,  // 29: trivium.datagroup.Group.CountConsumers:input_type -> trivium.datagroup.CountConsumersRequest
@@ -2345,34 +2414,38 @@ var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	9,  // 32: trivium.datagroup.Group.Purge:input_type -> trivium.datagroup.PurgeRequest
 	11, // 33: trivium.datagroup.Group.Rewind:input_type -> trivium.datagroup.RewindRequest
 	0,  // 34: trivium.datagroup.Group.Progress:input_type -> trivium.datagroup.ShareGroup
-	14, // 35: trivium.datagroup.Group.States:input_type -> trivium.datagroup.StatesRequest
-	16, // 36: trivium.datagroup.Group.DeleteRecords:input_type -> trivium.datagroup.DeleteRecordsRequest
-	18, // 37: trivium.datagroup.Group.CheckCapacity:input_type -> trivium.datagroup.CheckCapacityRequest
-	19, // 38: trivium.datagroup.Group.MatchInbox:input_type -> trivium.datagroup.MatchInboxRequest
-	21, // 39: trivium.datagroup.Group.Offsets:input_type -> trivium.datagroup.OffsetsRequest
-	23, // 40: trivium.datagroup.Group.Read:input_type -> trivium.datagroup.ReadRequest
-	23, // 41: trivium.datagroup.Group.Await:input_type -> trivium.datagroup.ReadRequest
-	25, // 42: trivium.datagroup.Group.WriteMarkers:input_type -> trivium.datagroup.WriteMarkersRequest
-	26, // 43: trivium.datagroup.Group.DescribeProducers:input_type -> trivium.datagroup.DescribeProducersRequest
-	39, // 44: trivium.datagroup.Group.Sync:output_type -> trivium.kernel.Empty
-	4,  // 45: trivium.datagroup.Group.Count:output_type -> trivium.datagroup.Counts
-	6,  // 46: trivium.datagroup.Group.CountConsumers:output_type -> trivium.datagroup.CountConsumersResponse
-	8,  // 47: trivium.datagroup.Group.Close:output_type -> trivium.datagroup.CloseResponse
-	39, // 48: trivium.datagroup.Group.DeleteIdle:output_type -> trivium.kernel.Empty
-	10, // 49: trivium.datagroup.Group.Purge:output_type -> trivium.datagroup.PurgeResponse
-	39, // 50: trivium.datagroup.Group.Rewind:output_type -> trivium.kernel.Empty
-	12, // 51: trivium.datagroup.Group.Progress:output_type -> trivium.datagroup.ProgressResponse
-	15, // 52: trivium.datagroup.Group.States:output_type -> trivium.datagroup.StatesResponse
-	17, // 53: trivium.datagroup.Group.DeleteRecords:output_type -> trivium.datagroup.DeleteRecordsResponse
-	39, // 54: trivium.datagroup.Group.CheckCapacity:output_type -> trivium.kernel.Empty
-	20, // 55: trivium.datagroup.Group.MatchInbox:output_type -> trivium.datagroup.MatchInboxResponse
-	22, // 56: trivium.datagroup.Group.Offsets:output_type -> trivium.datagroup.OffsetsResponse
-	24, // 57: trivium.datagroup.Group.Read:output_type -> trivium.datagroup.ReadResponse
-	39, // 58: trivium.datagroup.Group.Await:output_type -> trivium.kernel.Empty
-	39, // 59: trivium.datagroup.Group.WriteMarkers:output_type -> trivium.kernel.Empty
-	27, // 60: trivium.datagroup.Group.DescribeProducers:output_type -> trivium.datagroup.DescribeProducersResponse
-	44, // [44:61] is the sub-list for method output_type
-	27, // [27:44] is the sub-list for method input_type
+	14, // 35: trivium.datagroup.Group.States:input_type -> trivium.datagroup.RecordsRequest
+	14, // 36: trivium.datagroup.Group.Available:input_type -> trivium.datagroup.RecordsRequest
+	14, // 37: trivium.datagroup.Group.Withdraw:input_type -> trivium.datagroup.RecordsRequest
+	17, // 38: trivium.datagroup.Group.DeleteRecords:input_type -> trivium.datagroup.DeleteRecordsRequest
+	19, // 39: trivium.datagroup.Group.CheckCapacity:input_type -> trivium.datagroup.CheckCapacityRequest
+	20, // 40: trivium.datagroup.Group.MatchInbox:input_type -> trivium.datagroup.MatchInboxRequest
+	22, // 41: trivium.datagroup.Group.Offsets:input_type -> trivium.datagroup.OffsetsRequest
+	24, // 42: trivium.datagroup.Group.Read:input_type -> trivium.datagroup.ReadRequest
+	24, // 43: trivium.datagroup.Group.Await:input_type -> trivium.datagroup.ReadRequest
+	26, // 44: trivium.datagroup.Group.WriteMarkers:input_type -> trivium.datagroup.WriteMarkersRequest
+	27, // 45: trivium.datagroup.Group.DescribeProducers:input_type -> trivium.datagroup.DescribeProducersRequest
+	40, // 46: trivium.datagroup.Group.Sync:output_type -> trivium.kernel.Empty
+	4,  // 47: trivium.datagroup.Group.Count:output_type -> trivium.datagroup.Counts
+	6,  // 48: trivium.datagroup.Group.CountConsumers:output_type -> trivium.datagroup.CountConsumersResponse
+	8,  // 49: trivium.datagroup.Group.Close:output_type -> trivium.datagroup.CloseResponse
+	40, // 50: trivium.datagroup.Group.DeleteIdle:output_type -> trivium.kernel.Empty
+	10, // 51: trivium.datagroup.Group.Purge:output_type -> trivium.datagroup.PurgeResponse
+	40, // 52: trivium.datagroup.Group.Rewind:output_type -> trivium.kernel.Empty
+	12, // 53: trivium.datagroup.Group.Progress:output_type -> trivium.datagroup.ProgressResponse
+	15, // 54: trivium.datagroup.Group.States:output_type -> trivium.datagroup.StatesResponse
+	16, // 55: trivium.datagroup.Group.Available:output_type -> trivium.datagroup.AvailableResponse
+	40, // 56: trivium.datagroup.Group.Withdraw:output_type -> trivium.kernel.Empty
+	18, // 57: trivium.datagroup.Group.DeleteRecords:output_type -> trivium.datagroup.DeleteRecordsResponse
+	40, // 58: trivium.datagroup.Group.CheckCapacity:output_type -> trivium.kernel.Empty
+	21, // 59: trivium.datagroup.Group.MatchInbox:output_type -> trivium.datagroup.MatchInboxResponse
+	23, // 60: trivium.datagroup.Group.Offsets:output_type -> trivium.datagroup.OffsetsResponse
+	25, // 61: trivium.datagroup.Group.Read:output_type -> trivium.datagroup.ReadResponse
+	40, // 62: trivium.datagroup.Group.Await:output_type -> trivium.kernel.Empty
+	40, // 63: trivium.datagroup.Group.WriteMarkers:output_type -> trivium.kernel.Empty
+	28, // 64: trivium.datagroup.Group.DescribeProducers:output_type -> trivium.datagroup.DescribeProducersResponse
+	46, // [46:65] is the sub-list for method output_type
+	27, // [27:46] is the sub-list for method input_type
 	27, // [27:27] is the sub-list for extension type_name
 	27, // [27:27] is the sub-list for extension extendee
 	0,  // [0:27] is the sub-list for field type_name
@@ -2389,7 +2462,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_datagrouppb_group_proto_rawDesc), len(file_kernel_datagroup_datagrouppb_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

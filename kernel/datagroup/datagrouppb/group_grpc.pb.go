@@ -31,6 +31,8 @@ const (
 	Group_Rewind_FullMethodName            = "/trivium.datagroup.Group/Rewind"
 	Group_Progress_FullMethodName          = "/trivium.datagroup.Group/Progress"
 	Group_States_FullMethodName            = "/trivium.datagroup.Group/States"
+	Group_Available_FullMethodName         = "/trivium.datagroup.Group/Available"
+	Group_Withdraw_FullMethodName          = "/trivium.datagroup.Group/Withdraw"
 	Group_DeleteRecords_FullMethodName     = "/trivium.datagroup.Group/DeleteRecords"
 	Group_CheckCapacity_FullMethodName     = "/trivium.datagroup.Group/CheckCapacity"
 	Group_MatchInbox_FullMethodName        = "/trivium.datagroup.Group/MatchInbox"
@@ -74,7 +76,11 @@ type GroupClient interface {
 	// Progress returns a share group's position in each partition.
 	Progress(ctx context.Context, in *ShareGroup, opts ...grpc.CallOption) (*ProgressResponse, error)
 	// States returns the delivery states of records in a share group.
-	States(ctx context.Context, in *StatesRequest, opts ...grpc.CallOption) (*StatesResponse, error)
+	States(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*StatesResponse, error)
+	// Available reports for each record whether it waits for a consumer of the share group.
+	Available(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*AvailableResponse, error)
+	// Withdraw durably settles those of the records that are available, without delivering them.
+	Withdraw(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 	// DeleteRecords advances the start of a partition. Use rpc.Once with a negative offset.
 	DeleteRecords(ctx context.Context, in *DeleteRecordsRequest, opts ...grpc.CallOption) (*DeleteRecordsResponse, error)
 	// CheckCapacity returns kernel.ErrQueueFull, and dead-letters the record if the queue is set to
@@ -187,10 +193,30 @@ func (c *groupClient) Progress(ctx context.Context, in *ShareGroup, opts ...grpc
 	return out, nil
 }
 
-func (c *groupClient) States(ctx context.Context, in *StatesRequest, opts ...grpc.CallOption) (*StatesResponse, error) {
+func (c *groupClient) States(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*StatesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(StatesResponse)
 	err := c.cc.Invoke(ctx, Group_States_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *groupClient) Available(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*AvailableResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AvailableResponse)
+	err := c.cc.Invoke(ctx, Group_Available_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *groupClient) Withdraw(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(kernelpb.Empty)
+	err := c.cc.Invoke(ctx, Group_Withdraw_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -310,7 +336,11 @@ type GroupServer interface {
 	// Progress returns a share group's position in each partition.
 	Progress(context.Context, *ShareGroup) (*ProgressResponse, error)
 	// States returns the delivery states of records in a share group.
-	States(context.Context, *StatesRequest) (*StatesResponse, error)
+	States(context.Context, *RecordsRequest) (*StatesResponse, error)
+	// Available reports for each record whether it waits for a consumer of the share group.
+	Available(context.Context, *RecordsRequest) (*AvailableResponse, error)
+	// Withdraw durably settles those of the records that are available, without delivering them.
+	Withdraw(context.Context, *RecordsRequest) (*kernelpb.Empty, error)
 	// DeleteRecords advances the start of a partition. Use rpc.Once with a negative offset.
 	DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error)
 	// CheckCapacity returns kernel.ErrQueueFull, and dead-letters the record if the queue is set to
@@ -366,8 +396,14 @@ func (UnimplementedGroupServer) Rewind(context.Context, *RewindRequest) (*kernel
 func (UnimplementedGroupServer) Progress(context.Context, *ShareGroup) (*ProgressResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Progress not implemented")
 }
-func (UnimplementedGroupServer) States(context.Context, *StatesRequest) (*StatesResponse, error) {
+func (UnimplementedGroupServer) States(context.Context, *RecordsRequest) (*StatesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method States not implemented")
+}
+func (UnimplementedGroupServer) Available(context.Context, *RecordsRequest) (*AvailableResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Available not implemented")
+}
+func (UnimplementedGroupServer) Withdraw(context.Context, *RecordsRequest) (*kernelpb.Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method Withdraw not implemented")
 }
 func (UnimplementedGroupServer) DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteRecords not implemented")
@@ -558,7 +594,7 @@ func _Group_Progress_Handler(srv interface{}, ctx context.Context, dec func(inte
 }
 
 func _Group_States_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(StatesRequest)
+	in := new(RecordsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
@@ -570,7 +606,43 @@ func _Group_States_Handler(srv interface{}, ctx context.Context, dec func(interf
 		FullMethod: Group_States_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(GroupServer).States(ctx, req.(*StatesRequest))
+		return srv.(GroupServer).States(ctx, req.(*RecordsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Group_Available_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GroupServer).Available(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Group_Available_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GroupServer).Available(ctx, req.(*RecordsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Group_Withdraw_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GroupServer).Withdraw(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Group_Withdraw_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GroupServer).Withdraw(ctx, req.(*RecordsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -761,6 +833,14 @@ var Group_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "States",
 			Handler:    _Group_States_Handler,
+		},
+		{
+			MethodName: "Available",
+			Handler:    _Group_Available_Handler,
+		},
+		{
+			MethodName: "Withdraw",
+			Handler:    _Group_Withdraw_Handler,
 		},
 		{
 			MethodName: "DeleteRecords",

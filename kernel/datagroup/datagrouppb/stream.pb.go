@@ -1260,6 +1260,7 @@ type ConsumerJoin struct {
 	Rejoin         uint32                 `protobuf:"varint,19,opt,name=rejoin,proto3" json:"rejoin,omitempty"`
 	Since          int64                  `protobuf:"varint,20,opt,name=since,proto3" json:"since,omitempty"`
 	OneCopy        bool                   `protobuf:"varint,21,opt,name=one_copy,json=oneCopy,proto3" json:"one_copy,omitempty"`
+	Partitions     []int32                `protobuf:"varint,22,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1439,6 +1440,13 @@ func (x *ConsumerJoin) GetOneCopy() bool {
 		return x.OneCopy
 	}
 	return false
+}
+
+func (x *ConsumerJoin) GetPartitions() []int32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
 }
 
 type ConsumerReplay struct {
@@ -2079,7 +2087,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xf5\x04\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\x95\x05\n" +
 	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
@@ -2106,7 +2114,10 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x06replay\x18\x0e \x01(\v2!.trivium.datagroup.ConsumerReplayR\x06replay\x12\x16\n" +
 	"\x06rejoin\x18\x13 \x01(\rR\x06rejoin\x12\x14\n" +
 	"\x05since\x18\x14 \x01(\x03R\x05since\x12\x19\n" +
-	"\bone_copy\x18\x15 \x01(\bR\aoneCopy\"\x8e\x01\n" +
+	"\bone_copy\x18\x15 \x01(\bR\aoneCopy\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x16 \x03(\x05R\n" +
+	"partitions\"\x8e\x01\n" +
 	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
 	"\x06resume\x18\x02 \x03(\x03R\x06resume\x12\x16\n" +

@@ -34,6 +34,12 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 		err = noQueue(g.addr)
 	}
 	if err == nil {
+		err = l.checkPartitions(g, req.Partitions)
+	}
+	if err == nil {
+		err = l.checkSpread(g, &req.Options)
+	}
+	if err == nil {
 		err = l.admit(ctx, g, req)
 	}
 	if err == nil {
@@ -51,6 +57,7 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 
 	m := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
 	m.req.Held = nil
+	m.req.Partitions = nil
 	holder := len(req.Held) > 0 && m.isHolder()
 	replaced, err := m.enterAndLog(to)
 	for _, old := range replaced {

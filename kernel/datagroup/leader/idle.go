@@ -117,6 +117,9 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	if spec == nil || g.addr.IsPrivate() || l.host.onIdle == nil {
 		return at, 0
 	}
+	if topic.Location != l.location { // see datagroup.ShareGroup
+		return at, 0
+	}
 	why = g.closedFor()
 	if why != 0 {
 		return g.retryAt, why

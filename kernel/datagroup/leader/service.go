@@ -21,10 +21,13 @@ func empty(err error) (*kernelpb.Empty, error) { return &kernelpb.Empty{}, err }
 // group looks up the share group that a request names.
 func (s service) group(ctx context.Context, ref *datagrouppb.ShareGroup) (*shareGroup, error) {
 	g, err := s.l.lookUpGroup(ctx, kernelpb.TopicID(ref.GetTopic()), string(ref.GetGroup()), ref.GetRevision())
-	if err == nil && ref.Created != 0 && ref.Created != g.created {
+	if err != nil {
+		return nil, err
+	}
+	if ref.Created != 0 && ref.Created != g.created {
 		return nil, noQueue(g.addr)
 	}
-	return g, err
+	return g, s.l.checkPartitions(g, ref.Partitions)
 }
 
 func (s service) Sync(ctx context.Context, req *datagrouppb.SyncRequest) (*kernelpb.Empty, error) {
@@ -165,7 +168,7 @@ func (s service) Progress(ctx context.Context, ref *datagrouppb.ShareGroup) (*da
 	return res, err
 }
 
-func (s service) States(ctx context.Context, req *datagrouppb.StatesRequest) (*datagrouppb.StatesResponse, error) {
+func (s service) States(ctx context.Context, req *datagrouppb.RecordsRequest) (*datagrouppb.StatesResponse, error) {
 	res := &datagrouppb.StatesResponse{}
 	g, err := s.group(ctx, req.Group)
 	if err != nil || s.l.queueType(g) == kernel.Stream {
@@ -175,6 +178,31 @@ func (s service) States(ctx context.Context, req *datagrouppb.StatesRequest) (*d
 		res.States = append(res.States, string(state))
 	}
 	return res, nil
+}
+
+func (s service) Available(ctx context.Context, req *datagrouppb.RecordsRequest) (*datagrouppb.AvailableResponse, error) {
+	g, err := s.group(ctx, req.Group)
+	if err != nil {
+		return nil, err
+	}
+	available, err := s.l.store.Available(g.id, recordIDs(req))
+	return &datagrouppb.AvailableResponse{Available: available}, err
+}
+
+func (s service) Withdraw(ctx context.Context, req *datagrouppb.RecordsRequest) (*kernelpb.Empty, error) {
+	g, err := s.group(ctx, req.Group)
+	if err != nil {
+		return nil, err
+	}
+	return empty(s.l.store.Withdraw(ctx, g.id, recordIDs(req)))
+}
+
+func recordIDs(req *datagrouppb.RecordsRequest) []kernel.RecordID {
+	ids := make([]kernel.RecordID, len(req.Offsets))
+	for i, offset := range req.Offsets {
+		ids[i] = kernel.RecordID{Partition: req.Partition, Offset: offset}
+	}
+	return ids
 }
 
 func (s service) DeleteRecords(ctx context.Context, req *datagrouppb.DeleteRecordsRequest) (*datagrouppb.DeleteRecordsResponse, error) {

@@ -189,7 +189,7 @@ func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
 	if l.isStream(g) { // the group's counts would miss the records that shared subscriptions acked
 		ready, held = l.store.Length(g.topic), 0
 	}
-	return &datagrouppb.Counts{Ready: ready + waiting, Held: held, Consumers: int32(int64(consumers) + g.stream.consumers.Load())}
+	return &datagrouppb.Counts{Ready: ready + waiting, Held: held, Consumers: int32(int64(consumers) + g.stream.consumers.Load()), NeedsOneLeader: l.needsOneLeader(g)}
 }
 
 // ReplayStats returns the statistics of a stream's consumers in this term, which the store does

@@ -27,7 +27,7 @@ type Consumer struct {
 // Type returns the queue type at join time, or Classic for an undeclared group.
 func (c *Consumer) Type() kernel.QueueType { return c.kind }
 
-// Location returns the data group that stores the consumer's topic.
+// Location returns the data group of a fetching consumer, and otherwise that of partition 0 at join time.
 func (c *Consumer) Location() kernel.Location { return c.location }
 
 // Volatile reports whether the records of the consumer's queue end with their process.

@@ -51,20 +51,22 @@ func (s *Set) Join(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.
 	}
 	spec := topology.JoinSpec{Address: addr, Create: opt.Create, FromStart: opt.FromStart}
 	err = s.client.AuthorizeJoin(spec, func(ctx context.Context, t topology.JoinTarget) error {
-		c, err = s.join(ctx, s.groups.Group(t.Location), t, opt, 0, to)
+		c, err = s.join(ctx, s.groups.Join, t, datagroup.JoinRequest{Options: opt}, to)
 		return err
 	})
 	return c, err
 }
 
 // JoinSession is Join for an attachment of an MQTT session, with opt.Session set. It neither
-// checks permissions nor creates the group; see topology.Service.Subscribe. Errors: CodeNotFound,
-// CodeAccessRefused (exclusive use), CodeLocked, CodeFenced.
-func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (c *Consumer, err error) {
+// checks permissions nor creates the group; see topology.Service.Subscribe. prepare is
+// datagroup.JoinRequest.Prepare. Errors: CodeNotFound, CodeAccessRefused (exclusive use), CodeLocked, CodeFenced.
+func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, epoch uint64,
+	prepare func(context.Context, kernel.Location) error, to kernel.Receiver,
+) (c *Consumer, err error) {
 	opt.Create = false
 	spec := topology.JoinSpec{Address: addr, Subscribed: true}
 	err = s.client.AuthorizeJoin(spec, func(ctx context.Context, t topology.JoinTarget) error {
-		c, err = s.join(ctx, s.groups.Group(t.Location), t, opt, epoch, to)
+		c, err = s.join(ctx, s.groups.Join, t, datagroup.JoinRequest{Options: opt, Epoch: epoch, Prepare: prepare}, to)
 		return err
 	})
 	return c, err
@@ -91,21 +93,29 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.C
 }
 
 // JoinShareGroup is topology.Client.OpenShareGroup followed by adding a consumer that receives
-// records through StartFetch. tag names it in listings. It returns CodeUnavailable unless this
-// node leads the group, and the consumer ends with that term.
-func (s *Set) JoinShareGroup(spec topology.ShareGroupSpec, tag string) (c *Consumer, err error) {
-	err = s.client.AuthorizeJoin(topology.JoinSpec{Kafka: &spec}, func(ctx context.Context, t topology.JoinTarget) error {
+// the records of one data group, that of partition, through StartFetch. tag names it in listings. It
+// returns CodeUnavailable unless this node leads the data group, and the consumer ends with that term.
+func (s *Set) JoinShareGroup(spec topology.ShareGroupSpec, partition int32, tag string) (c *Consumer, err error) {
+	err = s.client.AuthorizeJoin(topology.JoinSpec{Kafka: &spec, Partition: partition}, func(ctx context.Context, t topology.JoinTarget) error {
 		l, ok := s.host.Leader(t.Location)
 		if !ok {
 			return rpc.ErrNotLeader
 		}
-		c, err = s.join(ctx, l, t, kernel.ConsumerOptions{Fetches: true, Tag: tag}, 0, nil)
+		c, err = s.join(ctx, l.Join, t, datagroup.JoinRequest{Options: kernel.ConsumerOptions{Fetches: true, Tag: tag}}, nil)
 		return err
 	})
 	return c, err
 }
 
-func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarget, opt kernel.ConsumerOptions, epoch uint64, to kernel.Receiver) (*Consumer, error) {
+type joinFunc func(context.Context, *datagroup.JoinRequest, kernel.Receiver) (datagroup.Consumer, error)
+
+// join completes req with the target and the connection, and passes it to join.
+func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, req datagroup.JoinRequest, to kernel.Receiver) (*Consumer, error) {
+	req.Topic = t.Topic
+	req.Group = t.Address.Group
+	req.Revision = t.Revision
+	req.Connection = s.client.ID()
+	opt := req.Options
 	c := &Consumer{set: s, counters: s.client.Counters(), address: t.Address, options: opt, kind: t.Type, location: t.Location}
 	size := consumerBytes + 2*(int64(len(opt.Tag)+len(opt.Session))+kernel.ArgumentBytes(opt.Arguments))
 	memory := s.client.Tenant().Account()
@@ -123,9 +133,7 @@ func (s *Set) join(ctx context.Context, at datagroup.Group, t topology.JoinTarge
 		}
 	}
 	var err error
-	c.Consumer, err = at.Join(ctx, &datagroup.JoinRequest{
-		Topic: t.Topic, Group: t.Address.Group, Revision: t.Revision, Options: opt, Connection: s.client.ID(), Epoch: epoch,
-	}, to)
+	c.Consumer, err = join(ctx, &req, to)
 	if err != nil {
 		memory.Add(account.Consumers, -size)
 	}

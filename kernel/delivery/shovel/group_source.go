@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -17,11 +17,10 @@ import (
 // would bring them closer to their delivery limit.
 const noTimeout = 50 * 365 * 24 * time.Hour
 
-// GroupSource consumes from a share group that this node leads. It reads the next batch while the
+// GroupSource consumes from a share group. It reads the next batch while the
 // current one is stored. It implements Limited.
 type GroupSource struct {
-	leader     *leader.Leader
-	id         store.ShareGroupID
+	lag        func(context.Context) (int64, error)
 	topic      string
 	partitions int32
 	prefetch   int
@@ -40,17 +39,46 @@ type GroupSource struct {
 	ended     error
 }
 
-// JoinGroup adds a consumer with a tag to share group g of topic t.
-func JoinGroup(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (*GroupSource, error) {
+func newGroupSource(t *kernel.Topic, prefetch int) *GroupSource {
+	return &GroupSource{topic: t.Name, partitions: t.Partitions, prefetch: prefetch, limit: math.MaxInt, arrived: make(chan struct{}, 1)}
+}
+
+func joinRequest(g *catalog.ShareGroup, tag string) *datagroup.JoinRequest {
+	return &datagroup.JoinRequest{Topic: g.Topic, Group: g.Address.Group, Revision: g.Created, Options: kernel.ConsumerOptions{Tag: tag, Timeout: noTimeout}}
+}
+
+// JoinAtLeader adds a consumer with a tag to share group g of topic t. It reads the partitions of
+// one leader, and ends with its term.
+func JoinAtLeader(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (*GroupSource, error) {
 	id, err := l.ShareGroup(g.Topic, g.Address.Group)
 	if err != nil {
 		return nil, err
 	}
-	s := &GroupSource{leader: l, id: id, topic: t.Name, partitions: t.Partitions, prefetch: prefetch, limit: math.MaxInt, arrived: make(chan struct{}, 1)}
-	s.consumer, err = l.Join(ctx, &datagroup.JoinRequest{
-		Topic: g.Topic, Group: g.Address.Group, Revision: g.Created, Options: kernel.ConsumerOptions{Tag: tag, Timeout: noTimeout},
-	}, s)
+	s := newGroupSource(t, prefetch)
+	s.lag = func(context.Context) (int64, error) {
+		ready, held, _ := l.Store().Count(id)
+		return ready + held, nil
+	}
+	s.consumer, err = l.Join(ctx, joinRequest(g, tag), s)
 	return s, err
+}
+
+// joinSpread is JoinAtLeader for all partitions of a spread topic, wherever they are.
+func (s *Service) joinSpread(ctx context.Context, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (source *GroupSource, err error) {
+	source = newGroupSource(t, prefetch)
+	source.lag = func(ctx context.Context) (int64, error) {
+		state := s.cfg.View.State()
+		current, ok := state.TopicByID(t.ID)
+		if !ok {
+			return 0, topology.NoTopic(t.Name)
+		}
+		n, err := s.cfg.Groups.ShareGroup(current, g.Address.Group, g.Created, state.Revision()).Count(ctx, false)
+		return n.Ready + n.Held, err
+	}
+	req := joinRequest(g, tag)
+	req.Connection = kernel.ConnectionID(s.cfg.Controller.Process()) << 32 // so that new leaders wait for its claims
+	source.consumer, err = s.cfg.Groups.Join(ctx, req, source)
+	return source, err
 }
 
 // Deliver implements kernel.Receiver.
@@ -135,10 +163,7 @@ func (s *GroupSource) Settle(_ context.Context, batch []*Message) error {
 }
 
 // Lag implements Source.
-func (s *GroupSource) Lag(context.Context) (int64, error) {
-	ready, held, _ := s.leader.Store().Count(s.id)
-	return ready + held, nil
-}
+func (s *GroupSource) Lag(ctx context.Context) (int64, error) { return s.lag(ctx) }
 
 // Close implements Source. The deliveries that it returns are not counted.
 func (s *GroupSource) Close() {

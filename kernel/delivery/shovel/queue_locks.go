@@ -4,14 +4,13 @@ import (
 	"context"
 	"sync"
 
-	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel"
 )
 
-// queueKey names a queue at a leader on this node.
+// queueKey names a queue. All its moves run on one node.
 type queueKey struct {
-	leader *leader.Leader
-	id     store.ShareGroupID
+	topic kernel.TopicID
+	group string
 }
 
 // queueLocks lets the moves from a queue take turns. The zero value is ready, and it is safe for

@@ -10,19 +10,17 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
-	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 )
 
-// scanSource is the source of a move. It reads the log of a queue that this node leads, up to where
+// scanSource is the source of a move. It reads the log of a queue, up to where
 // the log ended at the start, and withdraws the messages that were moved. It is no consumer, so it
 // leaves no trace on the messages that the filter or the target does not take. It passes over
 // those that a consumer holds.
 type scanSource struct {
 	groups   *datagroup.Client
+	queue    datagroup.ShareGroup
 	locks    *queueLocks
-	leader   *leader.Leader
-	id       store.ShareGroupID
+	key      queueKey
 	topic    *kernel.Topic
 	revision uint64
 	match    func(*kernel.View) bool
@@ -35,8 +33,8 @@ type scanSource struct {
 }
 
 // start sets the range to scan. next and end are nil for a new move.
-func (s *scanSource) start(next, end map[int32]int64) error {
-	partitions, err := s.leader.Store().Progress(s.id)
+func (s *scanSource) start(ctx context.Context, next, end map[int32]int64) error {
+	partitions, err := s.queue.Progress(ctx)
 	if err != nil {
 		return err
 	}
@@ -72,7 +70,7 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 	var examined, size int
 	from, end := s.read[partition], s.end[partition]
 	part := datagroup.Partition{Topic: s.topic.ID, Index: partition}
-	next, err := s.groups.Browse(ctx, s.topic.Location, part, s.revision, kernel.Position{Kind: kernel.AtOffset, Value: from}, func(v *kernel.View) bool {
+	next, err := s.groups.Browse(ctx, s.topic.LocationOf(partition), part, s.revision, kernel.Position{Kind: kernel.AtOffset, Value: from}, func(v *kernel.View) bool {
 		if v.Offset >= end || examined == MaxBatch || size >= MaxBatchBytes {
 			return false
 		}
@@ -86,7 +84,7 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, err
 	}
-	if err := s.omitTaken(batch); err != nil {
+	if err := s.omitTaken(ctx, batch); err != nil {
 		return nil, err
 	}
 	if next <= from { // the rest has no records
@@ -99,11 +97,11 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 // claim implements sharedSource. A move may have waited a long time for room, and another move may
 // have found the same messages.
 func (s *scanSource) claim(ctx context.Context, batch []*Message) (func(), error) {
-	release, err := s.locks.lock(ctx, queueKey{s.leader, s.id})
+	release, err := s.locks.lock(ctx, s.key)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.omitTaken(batch); err != nil {
+	if err := s.omitTaken(ctx, batch); err != nil {
 		release()
 		return nil, err
 	}
@@ -111,9 +109,12 @@ func (s *scanSource) claim(ctx context.Context, batch []*Message) (func(), error
 }
 
 // omitTaken sets Omit in the messages that are settled, that a consumer holds, or that have expired
-// and wait to reach the head of the queue.
-func (s *scanSource) omitTaken(batch []*Message) error {
-	available, err := s.leader.Store().Available(s.id, recordIDs(batch))
+// and wait to reach the head of the queue. A batch is from one partition.
+func (s *scanSource) omitTaken(ctx context.Context, batch []*Message) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	available, err := s.queue.Available(ctx, batch[0].Partition, offsetsOf(batch))
 	if err != nil {
 		return err
 	}
@@ -123,18 +124,18 @@ func (s *scanSource) omitTaken(batch []*Message) error {
 	return nil
 }
 
-func recordIDs(batch []*Message) []kernel.RecordID {
-	ids := make([]kernel.RecordID, len(batch))
+func offsetsOf(batch []*Message) []int64 {
+	offsets := make([]int64, len(batch))
 	for i, m := range batch {
-		ids[i] = kernel.RecordID{Partition: m.Partition, Offset: m.Offset}
+		offsets[i] = m.Offset
 	}
-	return ids
+	return offsets
 }
 
 // Settle implements Source. Refused and omitted messages stay in the queue.
 func (s *scanSource) Settle(ctx context.Context, batch []*Message) error {
 	stored := slices.DeleteFunc(slices.Clone(batch), func(m *Message) bool { return m.Err != nil || m.Omit })
-	if err := s.leader.Store().Withdraw(ctx, s.id, recordIDs(stored)); err != nil {
+	if err := s.queue.Withdraw(ctx, batch[0].Partition, offsetsOf(stored)); err != nil {
 		return err
 	}
 	last := batch[len(batch)-1]

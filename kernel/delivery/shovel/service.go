@@ -73,6 +73,12 @@ type workerKey struct {
 	binder bool
 }
 
+// taskVersion holds what a shovel's worker depends on.
+type taskVersion struct {
+	spec   *Spec
+	spread bool // its source may have several leaders
+}
+
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, uses: queueUses{byShovel: map[string][]queueUse{}, counts: map[queueUse]int{}}}
@@ -117,7 +123,7 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 			if !strings.HasPrefix(op.Binding.Queue, ownPrefix) {
 				continue
 			}
-		case catalog.PutShareGroup, catalog.DropShareGroup, catalog.PutExchange:
+		case catalog.PutShareGroup, catalog.DropShareGroup, catalog.PutExchange, catalog.PutTopic:
 		default:
 			continue
 		}
@@ -149,8 +155,9 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 		if spec.Stopped {
 			continue
 		}
+		source, _ := findSource(state, spec.current())
 		add(leader.Job[workerKey]{
-			Key: workerKey{shovel: spec.ID}, At: at, Version: spec,
+			Key: workerKey{shovel: spec.ID}, At: at, Version: taskVersion{spec, source != nil && source.Spread != nil},
 			New: func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },
 		})
 	}

@@ -249,14 +249,17 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	if g == nil || topic.Location != t.leader.Location() {
 		return nil, errors.New("the queue has changed, and the shovel follows it to its leader")
 	}
-	if !t.spec.IsMove() {
-		return JoinGroup(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
+	switch {
+	case t.spec.IsMove():
+	case topic.Spread != nil:
+		return t.s.joinSpread(ctx, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
+	default:
+		return JoinAtLeader(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
 	}
-	id, err := t.leader.ShareGroup(g.Topic, g.Address.Group)
-	if err != nil {
-		return nil, err
+	scan := &scanSource{
+		groups: t.s.cfg.Groups, queue: t.s.cfg.Groups.ShareGroup(topic, g.Address.Group, g.Created, state.Revision()),
+		locks: &t.s.moves, key: queueKey{topic.ID, g.Address.Group}, topic: topic, revision: state.Revision(),
 	}
-	scan := &scanSource{groups: t.s.cfg.Groups, locks: &t.s.moves, leader: t.leader, id: id, topic: topic, revision: state.Revision()}
 	scan.match = func(*kernel.View) bool { return true }
 	limits, restores := t.s.cfg.View.Limits(topic, g), state.Restores()
 	scan.expired = func(v *kernel.View) bool {
@@ -269,7 +272,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 		}
 		scan.match = f.Match
 	}
-	if err := scan.start(t.progress.Next, t.progress.End); err != nil {
+	if err := scan.start(ctx, t.progress.Next, t.progress.End); err != nil {
 		return nil, err
 	}
 	t.update(func() { t.progress.End = scan.end })

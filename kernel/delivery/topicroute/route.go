@@ -80,7 +80,7 @@ func (r *routeTask) OpenSource(ctx context.Context) (shovel.Source, error) {
 	if !ok {
 		return nil, topology.NoTopic(r.route.Topic)
 	}
-	source, err := shovel.JoinGroup(ctx, r.leader, topic, r.group, r.route.Name, shovel.MaxBatch)
+	source, err := shovel.JoinAtLeader(ctx, r.leader, topic, r.group, r.route.Name, shovel.MaxBatch)
 	if err != nil {
 		return nil, err
 	}

@@ -1,8 +1,8 @@
 // Package topicroute runs topic routes, which publish the records of a topic to MQTT or to an exchange
 // under a name that a template makes of each record.
 //
-// A route is a share group of its topic, which package topology declares. Its only consumer is a
-// [shovel.Runner] at the leader of that group.
+// A route is a share group of its topic, which package topology declares. Its only consumer in each
+// data group is a [shovel.Runner] at that group's leader.
 package topicroute
 
 import (
@@ -33,7 +33,10 @@ type Service struct {
 	workers *leader.Supervisor[routeKey]
 }
 
-type routeKey struct{ tenant, name string }
+type routeKey struct {
+	tenant, name string
+	location     kernel.Location
+}
 
 // New returns a Service. It must be called before the host leads a group.
 func New(cfg Config) *Service {
@@ -56,13 +59,13 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 	}
 	for _, op := range changes {
 		switch op.(type) {
-		case catalog.PutShareGroup, catalog.DropShareGroup:
+		case catalog.PutShareGroup, catalog.DropShareGroup, catalog.PutTopic:
 			s.workers.Wake()
 		}
 	}
 }
 
-// plan asks for a worker for each route.
+// plan asks for a worker for each route in each data group of its topic.
 func (s *Service) plan(add func(leader.Job[routeKey])) {
 	for _, t := range s.cfg.View.Tenants() {
 		t.Routes().Each(func(g *catalog.ShareGroup) {
@@ -70,17 +73,19 @@ func (s *Service) plan(add func(leader.Job[routeKey])) {
 			if !ok {
 				return
 			}
-			add(leader.Job[routeKey]{
-				Key: routeKey{t.Name(), g.Route.Name}, At: topic.Location, Version: g.Created,
-				New: func(l *leader.Leader) leader.Worker { return newRouteTask(s, t, l, g) },
-			})
+			for _, loc := range topic.Locations() {
+				add(leader.Job[routeKey]{
+					Key: routeKey{t.Name(), g.Route.Name, loc}, At: loc, Version: g.Created,
+					New: func(l *leader.Leader) leader.Worker { return newRouteTask(s, t, l, g) },
+				})
+			}
 		})
 	}
 }
 
-// Status returns the progress of a route. It is zero unless this node runs the route.
-func (s *Service) Status(tenant, name string) Status {
-	if task, ok := s.workers.Worker(routeKey{tenant, name}).(*routeTask); ok {
+// Status returns the progress of a route in one data group. It is zero unless this node runs it there.
+func (s *Service) Status(tenant, name string, loc kernel.Location) Status {
+	if task, ok := s.workers.Worker(routeKey{tenant, name, loc}).(*routeTask); ok {
 		return task.status()
 	}
 	return Status{}

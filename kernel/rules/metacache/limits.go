@@ -83,6 +83,11 @@ func (v *View) policies(tenant string) *policy.Set {
 // Limits returns the limits of a share group of topic t, from its declaration and the current
 // policies, or nil if it has none.
 func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
+	return LimitsUnder(v.policies(t.Tenant), t, g)
+}
+
+// LimitsUnder is View.Limits under the given policies, which may be nil.
+func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 	l, q := kernel.NoLimits(), queueOf(t, g)
 	switch {
 	case g.Route != nil:
@@ -94,7 +99,7 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 	case CreatedByKafka(g):
 		// Policies may set no TTL or length limit: such a group must not block the topic's producers.
 		l.DeliveryLimit = g.AcquiredLimit - 1 // it counts redeliveries
-		p := v.undeclaredLimits(t, g)
+		p := undeclaredLimits(policies, g)
 		l.Retry = p.Retry
 		l.OrderBy = p.OrderBy
 		l.DeadLetter = p.DeadLetter
@@ -102,12 +107,12 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 		l.DeadLetterKey = p.DeadLetterKey
 		l.DeadLetterAuthor = p.DeadLetterAuthor
 	case q != nil:
-		l = queuePolicies(v.policies(t.Tenant), t, g, q).Limits(q)
+		l = queuePolicies(policies, t, g, q).Limits(q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound
 		}
 	case !g.Address.IsPrivate(): // an MQTT shared subscription
-		p := v.undeclaredLimits(t, g)
+		p := undeclaredLimits(policies, g)
 		l.Retry = p.Retry
 		l.OrderBy = p.OrderBy
 	}
@@ -119,9 +124,9 @@ func (v *View) Limits(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Limits {
 }
 
 // undeclaredLimits returns the limits that a share group would have as a classic queue.
-func (v *View) undeclaredLimits(t *kernel.Topic, g *catalog.ShareGroup) kernel.Limits {
+func undeclaredLimits(policies *policy.Set, g *catalog.ShareGroup) kernel.Limits {
 	q := &kernel.Queue{Durable: true, Arguments: g.Arguments}
-	return v.policies(t.Tenant).Queue(QueueName(g.Address), kernel.Classic).Limits(q)
+	return policies.Queue(QueueName(g.Address), kernel.Classic).Limits(q)
 }
 
 // Retention returns a topic's effective retention, including its cleanup policy and

@@ -41,6 +41,9 @@ const (
 	DataGroup          = "data-group" // ID of the data group for new queues
 )
 
+// KafkaOrderBy is the name of OrderBy as a group config.
+const KafkaOrderBy = "share.order.by"
+
 // ArgumentPrefix precedes the name of a setting in a declaration.
 const ArgumentPrefix = "x-"
 
@@ -194,7 +197,7 @@ var table = []Setting{
 	},
 	{
 		Name: OrderBy, Type: orderBy, queues: classicAndQuorum, flags: compared | byPolicy,
-		Kafka: &KafkaConfig{Name: "share.order.by", Default: kernel.OrderByNone},
+		Kafka: &KafkaConfig{Name: KafkaOrderBy, Default: kernel.OrderByNone},
 		apply: func(l *kernel.Limits, v value) {
 			if v.text != kernel.OrderByNone {
 				l.OrderBy = v.text

@@ -370,16 +370,18 @@ func mustDetach(err error) bool {
 func (h *Session) join(ctx context.Context, c change) error {
 	sub, addr := c.next, h.shareGroup(c.next)
 	opt := kernel.ConsumerOptions{AutoSettle: sub.QoS == 0, Session: h.clientID, Tag: sub.Filter}
-	m, err := h.consumers.JoinSession(ctx, addr, opt, h.epoch, c.spec.To)
+	var prepare func(context.Context, kernel.Location) error
+	if h.durable && sub.QoS == 2 {
+		prepare = h.addGroup
+	}
+	m, err := h.consumers.JoinSession(ctx, addr, opt, h.epoch, prepare, c.spec.To)
 	for attempt := 1; attempt < joinAttempts && kernel.CodeOf(err) == kernel.CodeNotFound; attempt++ {
 		if err = cmp.Or(h.store(ctx, []change{c}), c.out.Err); err == nil {
-			m, err = h.consumers.JoinSession(ctx, addr, opt, h.epoch, c.spec.To)
+			m, err = h.consumers.JoinSession(ctx, addr, opt, h.epoch, prepare, c.spec.To)
 		}
 	}
 	sub.consumer, c.out.Err = m, err
 	switch {
-	case err == nil && h.durable && sub.QoS == 2:
-		return h.addGroup(ctx, m.Location())
 	case err == nil || mustDetach(err):
 		return err
 	case c.old != nil:

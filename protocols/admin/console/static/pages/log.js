@@ -194,7 +194,7 @@ function LogPage({ vhost, name, kind, parent }) {
     ${hasDepth && html`<${Allowed} vhost=${vhost} read=${{ queue: name }}><${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//><//>`}
     ${(queue || log.kind === "plain") && html`<${Allowed} vhost=${vhost} configure=${queue ? { queue: name } : { topic: name }}><${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//><//>`}`;
   const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>
-    ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">leader ${log.leader}<//>`}`;
+    ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">${log.placement ?? `leader ${log.leader}`}<//>`}`;
   return html`
     <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>
       <${Loaded} result=${result}>${() => html`

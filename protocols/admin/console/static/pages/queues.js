@@ -112,10 +112,11 @@ function createTopic() {
       { name: "name", label: "Name", required: true },
       vhostField(),
       { name: "partitions", label: "Partitions", type: "number", value: "1", required: true },
+      { name: "placement", label: "Placement", value: "", options: { "": "Default", single: "One leader", spread: "Spread over the nodes" } },
       { name: "keep", label: "Retention", value: String(7 * day), options: { [day / 24]: "1 hour", [day]: "1 day", [7 * day]: "7 days", [30 * day]: "30 days", "-1": "Unlimited" } },
     ],
-    async submit({ name, vhost, partitions, keep }) {
-      const body = { partitions: Number(partitions), retention_ms: Number(keep) };
+    async submit({ name, vhost, partitions, placement, keep }) {
+      const body = { partitions: Number(partitions), placement: placement || undefined, retention_ms: Number(keep) };
       // Without the header, the request would change the retention of an existing topic.
       await request("PUT", path`topics/${vhost}/${name}`, { body, headers: { "If-None-Match": "*" } });
       return `Created topic ${name}.`;

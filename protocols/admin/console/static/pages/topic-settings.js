@@ -9,6 +9,7 @@ const common = {
   "retention.bytes": { help: "Per partition. -1 is unlimited." },
   "cleanup.policy": { options: { delete: "delete", compact: "compact", "compact,delete": "compact,delete" } },
   "max.message.bytes": {},
+  placement: { options: { single: "single", spread: "spread" }, help: "Spread lets the cluster distribute the partitions over its nodes. It cannot be undone once they have moved." },
 };
 
 function edit(url, log, settings) {

@@ -1,0 +1,310 @@
+package datagroup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// A split ends the consumers of the partitions that it moves, and the old leader refuses a join that
+// names one of them. Once the catalog shows the move, each such member is replaced by one in each
+// data group of its partitions. These inherit its ledger, and claim their records as after an election.
+
+// These are the results of a call to a member that was replaced. They do not leave the package.
+var (
+	errReplaced      = kernel.Errorf(kernel.CodeUnavailable, "", "", "partitions of the queue have moved")
+	errAcksInherited = kernel.Errorf(kernel.CodeUnknown, "", "", "partitions of the queue have moved during a commit")
+)
+
+// regrouping stands in a data group's roster for the consumers that are about to get a member there.
+var regrouping = &link{ctx: context.Background()}
+
+// topicConsumers holds the consumers that may still join a leader. It is safe for concurrent use.
+type topicConsumers struct {
+	mu      sync.Mutex
+	byTopic map[kernel.TopicID]map[*topicConsumer]struct{}
+}
+
+func (r *topicConsumers) add(t *topicConsumer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if t.open == 0 {
+		return
+	}
+	if r.byTopic == nil {
+		r.byTopic = make(map[kernel.TopicID]map[*topicConsumer]struct{})
+	}
+	id := t.req.Topic
+	if r.byTopic[id] == nil {
+		r.byTopic[id] = make(map[*topicConsumer]struct{})
+	}
+	r.byTopic[id][t] = struct{}{}
+}
+
+// count changes the number of a consumer's open members, and removes a consumer that has none.
+func (r *topicConsumers) count(t *topicConsumer, n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t.open += n
+	if id := t.req.Topic; t.open == 0 {
+		delete(r.byTopic[id], t)
+		if len(r.byTopic[id]) == 0 {
+			delete(r.byTopic, id)
+		}
+	}
+}
+
+func (r *topicConsumers) topics() []kernel.TopicID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.byTopic))
+}
+
+func (r *topicConsumers) of(topic kernel.TopicID) []*topicConsumer {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.byTopic[topic]))
+}
+
+// followTopics is a watcher of the view. It regroups the consumers of the topics whose placement has changed.
+func (c *Client) followTopics(before, after *catalog.State, changes []catalog.Op) {
+	var ids []kernel.TopicID
+	if changes == nil {
+		ids = c.consumers.topics()
+	}
+	for _, op := range changes {
+		if put, ok := op.(catalog.PutTopic); ok {
+			ids = append(ids, put.Topic.ID)
+		}
+	}
+	for _, id := range ids {
+		old, existed := before.TopicByID(id)
+		topic, exists := after.TopicByID(id)
+		if existed && exists && !samePlacement(old, topic) {
+			c.regroupAll(topic)
+		}
+	}
+	c.followed.Store(after)
+	c.advanced.Broadcast()
+}
+
+// awaitKnown waits until the view has a data group, and reports false if ctx ends first. A split adds
+// the group together with its partitions, so its roster then counts the consumers that move there.
+func (c *Client) awaitKnown(ctx context.Context, loc kernel.Location) bool {
+	for c.cfg.View != nil && loc.Group > catalog.FirstDataGroup {
+		advanced := c.advanced.Wait()
+		if _, ok := c.followed.Load().DataGroup(loc.Group); ok {
+			break
+		}
+		select {
+		case <-advanced:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+func samePlacement(a, b *kernel.Topic) bool {
+	return a.Location == b.Location && a.Partitions == b.Partitions && slices.Equal(a.Spread, b.Spread)
+}
+
+// regroupAll regroups the consumers of a topic in the background. The claim periods of its data groups
+// wait for that.
+func (c *Client) regroupAll(topic *kernel.Topic) {
+	consumers := c.consumers.of(topic.ID)
+	if len(consumers) == 0 {
+		return
+	}
+	var groups []*group
+	for _, loc := range topic.Locations() {
+		g := c.group(loc)
+		g.consumers.move(nil, regrouping)
+		groups = append(groups, g)
+	}
+	go func() {
+		_ = each(consumers, func(_ int, t *topicConsumer) error {
+			t.regroup()
+			return nil
+		})
+		for _, g := range groups {
+			g.consumers.move(regrouping, nil)
+		}
+	}()
+}
+
+// regroup makes the members match the topic in the view.
+func (t *topicConsumer) regroup() {
+	t.op.Lock()
+	defer t.op.Unlock()
+	topic, ok := t.client.cfg.View.State().TopicByID(t.req.Topic)
+	if !ok {
+		return
+	}
+	t.mu.Lock()
+	unchanged := samePlacement(t.topic, topic)
+	replaced := t.affectedBy(topic)
+	t.mu.Unlock()
+	if unchanged {
+		return
+	}
+	for _, m := range replaced {
+		m.consumer.op.Lock() // it does not join again
+		defer m.consumer.op.Unlock()
+		if a := m.consumer.current(); a != nil {
+			a.detachLocked()
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, m := range t.replaceMembers(replaced, topic) {
+		go m.consumer.reconnect()
+	}
+	t.divide()
+}
+
+// affectedBy returns the members that lose a partition in a new placement, or get one from another
+// member. The caller holds mu.
+func (t *topicConsumer) affectedBy(topic *kernel.Topic) (affected []*member) {
+	for p := range topic.Partitions {
+		if p >= t.topic.Partitions && t.added[p] == nil {
+			continue
+		}
+		from, to := t.memberFor(p), memberAt(t.members, topic.LocationOf(p))
+		for _, m := range []*member{from, to} {
+			if from != to && m != nil && !slices.Contains(affected, m) {
+				affected = append(affected, m)
+			}
+		}
+	}
+	return affected
+}
+
+// replaceMembers gives the consumer one member in each data group of topic, and returns the new ones.
+// The caller holds op and mu, and the op of each replaced member, which is detached.
+func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) (added []*member) {
+	var members []*member
+	for _, loc := range topic.Locations() {
+		m := memberAt(t.members, loc)
+		if m == nil || slices.Contains(replaced, m) {
+			m = t.newMember(loc, topic)
+			m.consumer.stopped = t.stopped
+			m.consumer.left = t.stopped // unless it inherits a member, it holds nothing
+			m.consumer.reason = t.reason
+			added = append(added, m)
+		}
+		m.consumer.mu.Lock()
+		m.consumer.topic = topic
+		m.consumer.mu.Unlock()
+		members = append(members, m)
+	}
+	for _, old := range replaced {
+		var heirs []*consumer
+		for p := range topic.Partitions {
+			heir := memberAt(added, topic.LocationOf(p))
+			if heir != nil && t.memberFor(p) == old && !slices.Contains(heirs, heir.consumer) {
+				heirs = append(heirs, heir.consumer)
+			}
+		}
+		old.consumer.handOver(heirs, topic)
+	}
+	t.topic = topic
+	t.members = members
+	t.turn = 0
+	maps.DeleteFunc(t.added, func(p int32, m *member) bool { return p < topic.Partitions || slices.Contains(replaced, m) })
+	maps.DeleteFunc(t.bound, func(_ uint16, m *member) bool { return slices.Contains(replaced, m) })
+	return added
+}
+
+// handOver divides the state of a detached consumer among consumers that have not started, and ends
+// it. The caller holds op.
+func (m *consumer) handOver(heirs []*consumer, topic *kernel.Topic) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, heir := range heirs {
+		owns := func(partition int32) bool { return topic.LocationOf(partition) == heir.group.loc }
+		heir.req.Options.WasActive = m.req.Options.WasActive
+		heir.since = m.since
+		heir.stopped = m.stopped
+		heir.left = m.left
+		heir.reason = cmp.Or(m.reason, heir.reason)
+		heir.resume = slices.Clone(m.resume)
+		heir.acks = appendAcks(heir.acks, m.acks, owns)
+		heir.ledger.inherit(&m.ledger, owns)
+		heir.inheritCalls(m.calls, owns)
+		if m.last != nil {
+			heir.enroll(m.last)
+			heir.inherited = heir.group != m.group
+		}
+	}
+	m.acks = nil
+	m.calls = nil
+	m.ledger = ledger{}
+	m.reason = errReplaced
+	m.stop()
+}
+
+func appendAcks(dst, acks []kernel.Ack, owns func(partition int32) bool) []kernel.Ack {
+	for _, a := range acks {
+		if owns(a.Partition) {
+			dst = append(dst, a)
+		}
+	}
+	return dst
+}
+
+// inherit adds the entries of some partitions of another ledger.
+func (l *ledger) inherit(from *ledger, owns func(partition int32) bool) {
+	l.held.addPartitions(&from.held, owns)
+	l.lost.addPartitions(&from.lost, owns)
+	l.unconfirmed = appendAcks(l.unconfirmed, from.unconfirmed, owns)
+}
+
+// inheritCalls adds the queued QoS 2 calls for some partitions, and those that name no record. from
+// may be nil.
+func (m *consumer) inheritCalls(from *qos2State, owns func(partition int32) bool) {
+	if from == nil {
+		return
+	}
+	if m.calls == nil {
+		m.calls = &qos2State{}
+	}
+	q := m.calls
+	q.bound += from.bound
+	for i, c := range from.queued {
+		switch {
+		case c.kind != datagrouppb.QoS2Call_COMPLETE && !owns(c.record.Partition):
+		case i < from.repeats:
+			q.queued = slices.Insert(q.queued, q.repeats, c)
+			q.repeats++
+		default:
+			q.queued = append(q.queued, c)
+		}
+	}
+}
+
+// lostInheritedAcks reports whether a leader has refused the claim of a record that was acked.
+func (m *consumer) lostInheritedAcks() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ledger.refusals > 0
+}
+
+// awaitsMove reports whether a join has failed only because partitions have moved, which the view
+// is about to show. m may be nil.
+func (m *member) awaitsMove(err error) bool {
+	if m == nil || m.location().Process != 0 || kernel.CodeOf(err) != kernel.CodeNotFound && !errors.Is(err, rpc.ErrGone) {
+		return false
+	}
+	req := &m.owner.req
+	g, ok := m.owner.client.cfg.View.State().ShareGroup(req.Topic, req.Group)
+	return ok && g.Created <= req.Revision
+}

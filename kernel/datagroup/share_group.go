@@ -1,0 +1,186 @@
+package datagroup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+)
+
+// ShareGroup runs the operations of datagrouppb.Group on a share group in all data groups of its
+// topic, in parallel. One that fails may have taken effect in some of them. CodeNotFound may also
+// mean that partitions have moved, so the caller should look the share group up again.
+//
+// Every consumer joins the first data group, kernel.Topic.Location. Its leader therefore decides
+// when the share group is unused, and closes it.
+type ShareGroup struct {
+	client            *Client
+	topic             *kernel.Topic
+	name              string
+	created, revision uint64
+}
+
+// ShareGroup returns the share group of topic that existed at a catalog revision. created is the
+// revision that created it, or 0 for any.
+func (c *Client) ShareGroup(topic *kernel.Topic, name string, created, revision uint64) ShareGroup {
+	return ShareGroup{c, topic, name, created, revision}
+}
+
+// At names the share group in a request to one of its data groups.
+func (g ShareGroup) At(loc kernel.Location) *datagrouppb.ShareGroup {
+	return &datagrouppb.ShareGroup{
+		Topic: g.topic.ID[:], Group: []byte(g.name), Revision: g.revision, Created: g.created, Partitions: g.topic.PartitionsAt(loc),
+	}
+}
+
+// ask makes one call to each of the data groups, and returns the responses in their order. That of
+// a call that failed is nil.
+func ask[R any](g ShareGroup, locations []kernel.Location, call func(datagrouppb.GroupClient, *datagrouppb.ShareGroup) (*R, error)) ([]*R, error) {
+	responses := make([]*R, len(locations))
+	return responses, each(locations, func(i int, loc kernel.Location) error {
+		res, err := call(g.client.Ops(loc), g.At(loc))
+		if err == nil {
+			responses[i] = res
+		}
+		return err
+	})
+}
+
+func addCounts(sum, n *datagrouppb.Counts) {
+	sum.Ready += n.GetReady()
+	sum.Held += n.GetHeld()
+	sum.Consumers = max(sum.Consumers, n.GetConsumers())
+	sum.NeedsOneLeader = sum.NeedsOneLeader || n.GetNeedsOneLeader()
+}
+
+// Count returns the counts of all partitions. touch restarts x-expires.
+func (g ShareGroup) Count(ctx context.Context, touch bool) (*datagrouppb.Counts, error) {
+	return g.count(ctx, g.topic.Locations(), touch)
+}
+
+func (g ShareGroup) count(ctx context.Context, locations []kernel.Location, touch bool) (*datagrouppb.Counts, error) {
+	list, err := ask(g, locations, func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.Counts, error) {
+		return ops.Count(ctx, &datagrouppb.CountRequest{Group: ref, Touch: touch})
+	})
+	sum := &datagrouppb.Counts{}
+	for _, n := range list {
+		addCounts(sum, n)
+	}
+	return sum, err
+}
+
+// Close prepares the deletion of the share group. A publish that is concurrent with it may count as
+// later than the deletion.
+func (g ShareGroup) Close(ctx context.Context, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
+	locations := g.topic.Locations()
+	if ifUnused || ifEmpty {
+		n, err := g.count(ctx, locations[1:], false)
+		if err != nil {
+			return nil, err
+		}
+		res := &datagrouppb.CloseResponse{Counts: n, InUse: ifUnused && n.Consumers > 0, NotEmpty: ifEmpty && n.Ready+n.Held > 0}
+		if res.InUse || res.NotEmpty {
+			return res, nil
+		}
+	}
+	res, err := g.client.Ops(locations[0]).Close(ctx, &datagrouppb.CloseRequest{Group: g.At(locations[0]), IfUnused: ifUnused, IfEmpty: ifEmpty})
+	if err != nil || res.InUse || res.NotEmpty {
+		return res, err
+	}
+	others, err := g.CloseOthers(ctx)
+	addCounts(res.Counts, others)
+	return res, err
+}
+
+// CloseOthers is Close without conditions for all data groups but the first. It returns their counts.
+func (g ShareGroup) CloseOthers(ctx context.Context) (*datagrouppb.Counts, error) {
+	list, err := ask(g, g.topic.Locations()[1:], func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.CloseResponse, error) {
+		return ops.Close(ctx, &datagrouppb.CloseRequest{Group: ref})
+	})
+	sum := &datagrouppb.Counts{}
+	for _, res := range list {
+		addCounts(sum, res.GetCounts())
+	}
+	return sum, err
+}
+
+// DeleteIdle deletes an automatic share group that has neither holders nor consumers.
+func (g ShareGroup) DeleteIdle(ctx context.Context) error {
+	_, err := g.client.Ops(g.topic.Location).DeleteIdle(ctx, g.At(g.topic.Location))
+	return err
+}
+
+// Progress returns the position in each partition, in ascending order.
+func (g ShareGroup) Progress(ctx context.Context) (partitions []*datagrouppb.Progress, err error) {
+	list, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.ProgressResponse, error) {
+		return ops.Progress(ctx, ref)
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, res := range list {
+		partitions = append(partitions, res.Partitions...)
+	}
+	slices.SortFunc(partitions, func(a, b *datagrouppb.Progress) int { return cmp.Compare(a.Partition, b.Partition) })
+	return partitions, nil
+}
+
+// Purge discards the ready records below an offset in each partition. It returns their number, also
+// with an error.
+func (g ShareGroup) Purge(ctx context.Context, below map[int32]int64) (purged int64, err error) {
+	list, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*datagrouppb.PurgeResponse, error) {
+		return ops.Purge(ctx, &datagrouppb.PurgeRequest{Group: ref, Below: below})
+	})
+	for _, res := range list {
+		purged += res.GetPurged()
+	}
+	return purged, err
+}
+
+// Rewind moves the share group in all partitions. It is not repeated after a leader change, because
+// a second move to the end would skip the records published in between.
+func (g ShareGroup) Rewind(ctx context.Context, to kernel.Position) error {
+	_, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+		return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, To: kernelpb.NewPosition(to)}, rpc.Once)
+	})
+	return err
+}
+
+// SetOffsets moves the share group in the given partitions, and ignores those that do not exist. It
+// returns CodePrecondition if the share group has consumers.
+func (g ShareGroup) SetOffsets(ctx context.Context, offsets map[int32]int64) error {
+	_, err := ask(g, g.topic.Locations(), func(ops datagrouppb.GroupClient, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+		for _, p := range ref.Partitions {
+			if _, ok := offsets[p]; ok {
+				return ops.Rewind(ctx, &datagrouppb.RewindRequest{Group: ref, Offsets: offsets, IfUnused: true})
+			}
+		}
+		return nil, nil
+	})
+	return err
+}
+
+// Available reports for each offset of a partition whether its record waits for a consumer.
+func (g ShareGroup) Available(ctx context.Context, partition int32, offsets []int64) ([]bool, error) {
+	loc := g.topic.LocationOf(partition)
+	res, err := g.client.Ops(loc).Available(ctx, &datagrouppb.RecordsRequest{Group: g.At(loc), Partition: partition, Offsets: offsets})
+	return res.GetAvailable(), err
+}
+
+// Withdraw durably settles those of a partition's records that are available.
+func (g ShareGroup) Withdraw(ctx context.Context, partition int32, offsets []int64) error {
+	loc := g.topic.LocationOf(partition)
+	_, err := g.client.Ops(loc).Withdraw(ctx, &datagrouppb.RecordsRequest{Group: g.At(loc), Partition: partition, Offsets: offsets})
+	return err
+}
+
+// States returns the sharegroup.RecordState of each offset of a partition, or nil for a stream.
+func (g ShareGroup) States(ctx context.Context, partition int32, offsets []int64) ([]string, error) {
+	loc := g.topic.LocationOf(partition)
+	res, err := g.client.Ops(loc).States(ctx, &datagrouppb.RecordsRequest{Group: g.At(loc), Partition: partition, Offsets: offsets})
+	return res.GetStates(), err
+}
