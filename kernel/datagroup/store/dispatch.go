@@ -86,7 +86,7 @@ func (s *shard) cancelWithdrawn(sh *shareGroup, m *Consumer, runs []sharegroup.R
 		back := *r
 		back.First = max(r.First, r.Last-int64(n)+1)
 		n -= back.Len()
-		s.settleRuns(sh, m, []sharegroup.Run{back}, sharegroup.Release, now)
+		s.settleRuns(sh, m, []sharegroup.Run{back}, sharegroup.Cancel, now)
 		r.Last = back.First - 1
 		if r.Last < r.First {
 			runs = runs[:len(runs)-1]
