@@ -7,6 +7,8 @@ type ClusterStatus struct {
 	Refused string // why the cluster rejected that node; empty if it did not
 	Nodes   []ClusterNode
 	Groups  []ClusterGroup
+
+	Rebalancing Rebalancing
 }
 
 // NodeState is a node's role in the cluster.
@@ -24,17 +26,18 @@ const (
 
 // ClusterNode describes a cluster member.
 type ClusterNode struct {
-	Name      string
-	Address   string // cluster listener address
-	Zone      string // empty if the node has none
-	State     NodeState
-	Draining  bool
-	Low       bool // low on disk space
-	Slow      bool // slow disk
-	Version   string
-	Listeners map[string]string // client addresses by listener name
-	Replicas  []ClusterReplica  // of the catalog and the data groups on this node
-	Removal   *NodeRemoval      // nil unless the node is being removed
+	Name        string
+	Address     string // cluster listener address
+	Zone        string // empty if the node has none
+	State       NodeState
+	Draining    bool
+	Low         bool // low on disk space
+	Slow        bool // slow disk
+	Version     string
+	Listeners   map[string]string // client addresses by listener name
+	Replicas    []ClusterReplica  // of the catalog and the data groups on this node
+	Removal     *NodeRemoval      // nil unless the node is being removed
+	Led, Stored Load              // of the data groups that it leads, and of those in which it votes
 
 	// Mismatches describes each setting in which the node disagrees with the cluster.
 	Mismatches []string
@@ -72,9 +75,11 @@ type ClusterGroup struct {
 	Quorum   bool     // it has a leader, and a majority of its voters can store entries
 
 	// The remaining fields are set only for data groups.
-	Replicas []string // node IDs that the catalog assigns; the first is the preferred leader
-	Pinned   bool     // an administrator chose the preferred leader
-	Ready    bool     // new topics may be placed on the group
+	Replicas  []string // node IDs that the catalog assigns; the first is the preferred leader
+	Pinned    bool     // an administrator chose the preferred leader
+	Ready     bool     // new topics may be placed on the group
+	Dedicated bool     // it was split off for one topic
+	Load      Load
 }
 
 // Serves reports whether clients may depend on the group. A data group that is still being

@@ -64,7 +64,7 @@ func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, node
 	}
 	forget := catalog.Command{Ops: append([]catalog.Op{catalog.ForgetNodes{}}, more...)}
 	state.DataGroups(func(old *catalog.DataGroup) {
-		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Epoch: old.Epoch} // new members replay the log, so the epoch must not fall
+		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Dedicated: old.Dedicated, Epoch: old.Epoch} // new members replay the log, so the epoch must not fall
 		if g.Ready {
 			g.Replicas = []string{nodeID}
 		}

@@ -107,13 +107,30 @@ func (k *kafkaNodes) replicaCounts() {
 		Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}},
 	})
 	expect("AlterConfigs", 2)
-	for _, replicas := range [][]int32{{1, 2, 3}, {2}} {
-		askKafka[*kmsg.AlterPartitionAssignmentsResponse](k, n, &kmsg.AlterPartitionAssignmentsRequest{
+	reassign := func(replicas []int32) int16 {
+		return askKafka[*kmsg.AlterPartitionAssignmentsResponse](k, n, &kmsg.AlterPartitionAssignmentsRequest{
 			AllowReplicationFactorChange: true,
 			Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{
 				Topic: topic, Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: 0, Replicas: replicas}, {Partition: 1, Replicas: replicas}},
 			}},
-		})
-		expect("AlterPartitionReassignments", len(replicas))
+		}).Topics[0].Partitions[0].ErrorCode
+	}
+	// A reassignment either fails, or Metadata lists the brokers that it asked for.
+	for _, choices := range [][][]int32{{{1, 2, 3}, {2, 3, 1}, {3, 1, 2}}, {{1}, {2}, {3}}} {
+		refused := 0
+		for _, replicas := range choices {
+			if code := reassign(replicas); code == kerr.InvalidReplicaAssignment.Code {
+				refused++
+				continue
+			}
+			meta := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
+			if got := meta.Topics[0].Partitions[0].Replicas; len(got) != len(replicas) || got[0] != replicas[0] {
+				k.t.Errorf("after a reassignment to %v: got replicas %v", replicas, got)
+			}
+		}
+		if refused != 2 {
+			k.t.Errorf("%d of the reassignments %v were refused, want the 2 that would move the partition", refused, choices)
+		}
+		expect("AlterPartitionReassignments", len(choices[0]))
 	}
 }

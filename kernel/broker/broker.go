@@ -20,6 +20,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/load"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -73,6 +74,7 @@ type Broker struct {
 
 	replies *directreply.Service
 	delays  *delay.Service
+	meter   *load.Meter // nil without a cluster listener
 	traffic *kernel.Traffic
 	events  *clientevent.Log
 
@@ -176,7 +178,7 @@ func (b *Broker) startServices() {
 	})
 	b.Topology = topology.New(topology.Config{
 		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
-		Audit:            cfg.Audit,
+		Audit: cfg.Audit, Loads: n.Loads,
 		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
 		SpreadByDefault: b.settings.SpreadByDefault, AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
@@ -224,6 +226,7 @@ func (b *Broker) startServices() {
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
 		Cluster: n.Identity.Cluster, Node: n.Identity.Node, Schedule: cfg.Backups, Now: cfg.Now, Logger: b.log,
 	})
+	b.meter = load.New(load.Config{Node: n, View: b.View, Host: b.Host, Sessions: b.Sessions})
 	b.Host.Start(router, b.Groups)
 	b.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
 		b.Host.OpenProcess(ctx, id, n.VolatileConfig(id))
@@ -234,7 +237,7 @@ func (b *Broker) startServices() {
 
 // onCatalog implements metacache.Watcher.
 func (b *Broker) onCatalog(_, _ *catalog.State, changes []catalog.Op) {
-	if changes == nil || slices.ContainsFunc(changes, changesProcesses) {
+	if changes == nil || slices.ContainsFunc(changes, changesLocations) {
 		b.Node.Notify() // for the router
 	}
 	select {
@@ -243,9 +246,9 @@ func (b *Broker) onCatalog(_, _ *catalog.State, changes []catalog.Op) {
 	}
 }
 
-func changesProcesses(op catalog.Op) bool {
+func changesLocations(op catalog.Op) bool {
 	switch op.(type) {
-	case catalog.RegisterProcess, catalog.EndProcess:
+	case catalog.RegisterProcess, catalog.EndProcess, catalog.PutDataGroup:
 		return true
 	}
 	return false
@@ -260,6 +263,9 @@ type locator struct {
 // Locate implements rpc.Cluster.
 func (l locator) Locate(at kernel.Location) (raftID string, gone bool) {
 	if at.Process == 0 {
+		if g, ok := l.view.State().DataGroup(at.Group); ok && g.Deleted() {
+			return "", true
+		}
 		raftID, _ = l.Leader(at.Group)
 		return raftID, false
 	}
@@ -517,6 +523,7 @@ func (b *Broker) close(ctx context.Context) error {
 	b.Sessions.Close()
 	_ = b.Controller.Close(leave) // without a quorum the process ends when its lease expires
 	b.Status.Close()
+	b.meter.Close()
 	b.ConsumerGroups.Close()
 	b.Publish.Close()
 	b.DeadLetters.Close()

@@ -19,6 +19,10 @@ var (
 	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
 	descRelayed         = newDesc("cluster_relayed_peers", "Nodes that this node calls through a third one, because the direct link has failed.")
 	descLeaving         = newDesc("cluster_removals", "Nodes that are being removed.")
+	descLoad            = newDesc("cluster_load", "Load of the data groups that this node leads, by which the cluster is balanced.", "kind")
+	descStored          = newDesc("cluster_stored_bytes", "Record bytes of the data groups in which this node votes.")
+	descRebalancing     = newDesc("cluster_rebalance_active", "1 until the balancing of the cluster has come to rest.")
+	descPaused          = newDesc("cluster_rebalance_paused", "1 while an operator has paused the balancing of the cluster.")
 	descQuorum          = newDesc("raft_quorum", "1 if the group has a leader and a majority of its voters can store entries, as seen from this node.", "data_group")
 	descLagging         = newDesc("raft_voters_lagging", "Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
 	descLag             = newDesc("replica_lag_entries", "Committed log entries that this replica has yet to apply.", "data_group")
@@ -51,7 +55,7 @@ var (
 // Describe implements prometheus.Collector.
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descMembers, descRelayed, descLeaving, descQuorum, descLagging, descLag, descMissing,
-		descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
+		descLoad, descStored, descRebalancing, descPaused, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
 		descVersion, descSupported, descMismatches, descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
@@ -105,6 +109,9 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// loadNames holds the label of each kernel.LoadKind.
+var loadNames = [len(kernel.Load{})]string{"queues", "partitions", "sessions", "bytes", "message_rate", "byte_rate"}
+
 // collectCluster exports this node's view of the members and of all groups, including those of
 // which it has no replica.
 func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) {
@@ -119,6 +126,10 @@ func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) 
 		if m.Name != s.Node {
 			continue
 		}
+		for kind, name := range loadNames {
+			gauge(descLoad, m.Led[kind], name)
+		}
+		gauge(descStored, m.Stored[kernel.LoadBytes])
 		for _, r := range m.Replicas {
 			gauge(descLag, float64(r.Lag), strconv.Itoa(int(r.Group)))
 			gauge(descMissing, float64(r.MissingBytes), strconv.Itoa(int(r.Group)))
@@ -127,6 +138,8 @@ func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) 
 	gauge(descMembers, float64(len(s.Nodes))-missing, "reachable")
 	gauge(descMembers, missing, "missing")
 	gauge(descLeaving, leaving)
+	gauge(descRebalancing, flag(s.Rebalancing.Active))
+	gauge(descPaused, flag(s.Rebalancing.Paused))
 	for _, g := range s.Groups {
 		if g.Serves() {
 			gauge(descQuorum, flag(g.Quorum), strconv.Itoa(int(g.Group)))

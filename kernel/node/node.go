@@ -109,7 +109,7 @@ type Cluster struct {
 
 	// Heartbeat is how long followers wait for the leader before an election; 0 means 1 s.
 	Heartbeat time.Duration
-	// DataGroups is the number of data groups; 0 means one per node.
+	// DataGroups is a fixed number of data groups; 0 means that they are added and split as needed.
 	DataGroups int
 	// ReplicationFactor is the number of replicas of each data group; 0 means 3.
 	ReplicationFactor int

@@ -82,6 +82,14 @@ func (n *Node) Nodes() []kernel.ClusterNode {
 	return n.Cluster.Known().Nodes
 }
 
+// Loads is cluster.Manager.Loads, and nil without a cluster.
+func (n *Node) Loads() map[uint32]kernel.Load {
+	if n.Cluster == nil {
+		return nil
+	}
+	return n.Cluster.Loads()
+}
+
 // clustered reports whether other nodes can reach this one.
 func (n *Node) clustered() bool { return n.cfg.Cluster.Listen != "" && n.cfg.Cluster.Listen != "off" }
 

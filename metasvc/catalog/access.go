@@ -50,6 +50,9 @@ func (op PutTenant) apply(s *State, res *Result) error {
 		s.tenantsCreated = s.tenantsCreated.Put(t.Name, s.revision)
 	}
 	t.Home = max(t.Home, FirstDataGroup)
+	if err := s.checkNotDeleted(t.Home); err != nil {
+		return err
+	}
 	s.tenants = s.tenants.Put(t.Name, &t)
 	return res.changed(PutTenant{t})
 }

@@ -77,7 +77,7 @@ func TestSpreadTopicIsIndexedInEachGroup(t *testing.T) {
 		for group := uint32(1); group <= 3; group++ {
 			topics := 0
 			s.TopicsAt(kernel.Location{Group: group}, func(*kernel.Topic) { topics++ })
-			got += fmt.Sprintf("%d/%d ", topics, s.PartitionCount(group))
+			got += fmt.Sprintf("%d/%d ", topics, int(s.WithCounts(group, kernel.Load{})[kernel.LoadPartitions]))
 		}
 		if got != want {
 			t.Errorf("topics/partitions by data group = %q, want %q", got, want)
@@ -157,8 +157,8 @@ func TestEndProcess(t *testing.T) {
 			t.Errorf("ProcessEnded(%d) = %v, want %v", id, got, want)
 		}
 	}
-	if got := s.PartitionCount(FirstDataGroup); got != 1 {
-		t.Errorf("partitions of the first data group = %d, want 1", got)
+	if got := s.WithCounts(FirstDataGroup, kernel.Load{})[kernel.LoadQueues]; got != 1 {
+		t.Errorf("queues of the first data group = %v, want 1", got)
 	}
 	_, _, err = s.Apply([]Op{own})
 	wantCode(t, err, kernel.CodeNotFound)
@@ -329,7 +329,7 @@ func TestReplay(t *testing.T) {
 		}
 		direct.Topics(func(topic *kernel.Topic) {
 			derived := func(s *State) [4]int {
-				return [...]int{int(s.TopicCreated(topic.ID)), s.ShareGroupCount(topic.ID), s.Holders(topic.ID, "a"), s.PartitionCount(2)}
+				return [...]int{int(s.TopicCreated(topic.ID)), s.ShareGroupCount(topic.ID), s.Holders(topic.ID, "a"), int(s.WithCounts(2, kernel.Load{})[kernel.LoadPartitions])}
 			}
 			if got, want := derived(restored), derived(direct); got != want {
 				t.Fatalf("restored creation revision and counts of topic %s = %v, want %v", topic.Name, got, want)

@@ -96,6 +96,8 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_EndProcess{EndProcess: uint32(op.ID)}
 	case PutDataGroup:
 		m.Op = &pb.Op_PutDataGroup{PutDataGroup: encodeDataGroup(&op.Group)}
+	case DropDataGroup:
+		m.Op = &pb.Op_DropDataGroup{DropDataGroup: op.ID}
 	case PutSettings:
 		m.Op = &pb.Op_PutSettings{PutSettings: encodeSettings(&op.Settings)}
 	case RaiseVersion:
@@ -190,6 +192,8 @@ func decodeOp(m *pb.Op) Op {
 		return EndProcess{kernel.ProcessID(m.EndProcess)}
 	case *pb.Op_PutDataGroup:
 		return PutDataGroup{decodeDataGroup(m.PutDataGroup)}
+	case *pb.Op_DropDataGroup:
+		return DropDataGroup{m.DropDataGroup}
 	case *pb.Op_PutSettings:
 		return PutSettings{decodeSettings(m.PutSettings)}
 	case *pb.Op_RaiseVersion:
@@ -477,14 +481,14 @@ func decodeListener(m *pb.Listener) Listener {
 
 func encodeDataGroup(v *DataGroup) *pb.DataGroup {
 	return &pb.DataGroup{
-		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready, Pinned: v.Pinned,
+		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready, Pinned: v.Pinned, Dedicated: v.Dedicated,
 		Epoch: v.Epoch, Survivor: []byte(v.Survivor),
 	}
 }
 
 func decodeDataGroup(m *pb.DataGroup) DataGroup {
 	return DataGroup{
-		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready, Pinned: m.Pinned,
+		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready, Pinned: m.Pinned, Dedicated: m.Dedicated,
 		Epoch: m.Epoch, Survivor: string(m.Survivor),
 	}
 }

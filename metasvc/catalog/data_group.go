@@ -17,6 +17,7 @@ type DataGroup struct {
 	Bootstrap string   // Raft ID of the node that creates the group
 	Ready     bool     // topics may be placed on it
 	Pinned    bool     // an administrator chose the preferred leader
+	Dedicated bool     // it was split off for one topic, and no others are placed on it
 
 	// Epoch counts the recoveries from a loss of quorum. Replicas of earlier epochs are stale: their
 	// logs may have diverged. Survivor is the Raft ID of the replica from which the epoch continues.
@@ -24,16 +25,22 @@ type DataGroup struct {
 	Survivor string
 }
 
-// PutDataGroup creates or replaces a data group. Data groups are never removed. It fails with
+// Deleted reports whether a group was deleted, or given up before it became ready. Its record
+// stays, so that its ID is not used again and nodes that return delete their replicas.
+func (g *DataGroup) Deleted() bool { return !g.Ready && len(g.Replicas) == 0 }
+
+// Open reports whether new topics, tenants and session slots are placed on the group.
+func (g *DataGroup) Open() bool { return g.Ready && !g.Dedicated }
+
+// PutDataGroup creates or replaces a data group. It fails with
 // CodePrecondition if the change can only stem from an outdated state: a group is bootstrapped
-// by one node, stays Ready, never returns to an earlier epoch, and stays abandoned once it has no
-// replicas before it is Ready.
+// by one node, stays Ready, never returns to an earlier epoch, and stays Deleted.
 type PutDataGroup struct{ Group DataGroup }
 
 func (op PutDataGroup) apply(s *State, res *Result) error {
 	g := op.Group
 	old, ok := s.dataGroups.Get(numberKey(g.ID))
-	if ok && old.Epoch > g.Epoch || ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || old.Ready && !g.Ready || len(old.Replicas) == 0 && len(g.Replicas) > 0) {
+	if ok && (old.Epoch > g.Epoch || old.Deleted() && !g.Deleted()) || ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || old.Ready && !g.Ready || len(old.Replicas) == 0 && len(g.Replicas) > 0) {
 		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d has changed", g.ID)
 	}
 	g.Replicas = slices.Clone(g.Replicas)
@@ -57,8 +64,8 @@ func (s *State) DataGroups(fn func(*DataGroup)) {
 	s.dataGroups.Delete(numberKey(FirstDataGroup)).Each(fn)
 }
 
-// PartitionCount returns the number of partitions that a data group stores.
-func (s *State) PartitionCount(group uint32) int {
-	n, _ := s.partitions.Get(locationKey(kernel.Location{Group: group}))
-	return n
+// LastDataGroup returns the highest ID of a data group.
+func (s *State) LastDataGroup() (id uint32) {
+	s.DataGroups(func(g *DataGroup) { id = g.ID })
+	return id
 }

@@ -157,6 +157,9 @@ func (op PutTopic) apply(s *State, res *Result) error {
 		e.created, e.groups = old.created, old.groups
 		s.unindex(old.Topic)
 	}
+	if err := s.checkNotDeleted(append([]uint32{t.Location.Group}, t.Spread...)...); err != nil {
+		return err
+	}
 	s.putTopic(e)
 	return res.changed(PutTopic{t})
 }
@@ -167,7 +170,10 @@ func (s *State) putTopic(e *topicEntry) {
 	s.names = s.names.Put(topicKey(e.Tenant, e.Kind, e.Name), e.Topic)
 	for _, l := range e.Locations() {
 		s.located = s.located.Put(locationKey(l)+string(e.ID[:]), e.Topic)
-		add(&s.partitions, locationKey(l), len(e.PartitionsAt(l)))
+		s.countPartitions(e.Topic, l, 1)
+	}
+	if e.Spread != nil {
+		s.spread = s.spread.Put(string(e.ID[:]), e.Topic)
 	}
 }
 
@@ -175,8 +181,9 @@ func (s *State) unindex(t *kernel.Topic) {
 	s.names = s.names.Delete(topicKey(t.Tenant, t.Kind, t.Name))
 	for _, l := range t.Locations() {
 		s.located = s.located.Delete(locationKey(l) + string(t.ID[:]))
-		add(&s.partitions, locationKey(l), -len(t.PartitionsAt(l)))
+		s.countPartitions(t, l, -1)
 	}
+	s.spread = s.spread.Delete(string(t.ID[:]))
 }
 
 // add changes a counter. Counters of 0 are not stored.
@@ -316,6 +323,9 @@ func (op TakeProducers) apply(s *State, res *Result) error {
 func (op PutValue) apply(s *State, res *Result) error {
 	if op.Value == nil {
 		return remove(&s.values, op.Key, op, res)
+	}
+	if err := s.checkValue(op); err != nil {
+		return err
 	}
 	s.values = s.values.Put(op.Key, op.Value)
 	return res.changed(op)

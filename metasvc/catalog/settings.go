@@ -4,7 +4,7 @@ import "time"
 
 // Settings are the settings that have one value for the whole cluster.
 type Settings struct {
-	DataGroups        int           // number of data groups; 0 means one per node
+	DataGroups        int           // fixed number of data groups; 0 means that they are added and split as needed
 	ReplicationFactor int           // replicas of each data group
 	ReplaceAfter      time.Duration // how long a node may be unreachable before its replicas move
 	Heartbeat         time.Duration // how long followers wait for their leader before an election

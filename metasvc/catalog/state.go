@@ -67,6 +67,7 @@ type State struct {
 	exchanges pmap.Map[*kernel.Exchange]
 	topics    pmap.Map[*topicEntry]   // by id
 	located   pmap.Map[*kernel.Topic] // by location, id
+	spread    pmap.Map[*kernel.Topic] // those with Spread, by id
 	names     pmap.Map[*kernel.Topic] // by tenant, kind, name
 	groups    pmap.Map[*ShareGroup]   // by topic id, group name
 	bindings  pmap.Map[*Binding]      // by tenant, target, exchange, ...
@@ -96,7 +97,7 @@ type State struct {
 	lastProcess kernel.ProcessID
 	processes   pmap.Map[Process]    // running ones, by ID
 	dataGroups  pmap.Map[*DataGroup] // by ID
-	partitions  pmap.Map[int]        // by location
+	partitions  pmap.Map[int]        // by location, kernel.LoadKind
 
 	holders      pmap.Map[*PutHolder] // by topic id, group name, holder
 	holderCounts pmap.Map[int]        // by topic id, group name

@@ -274,6 +274,7 @@ type Op struct {
 	//	*Op_FenceProcess
 	//	*Op_EndProcess
 	//	*Op_PutDataGroup
+	//	*Op_DropDataGroup
 	//	*Op_PutSettings
 	//	*Op_RaiseVersion
 	//	*Op_RemovedNode
@@ -665,6 +666,15 @@ func (x *Op) GetPutDataGroup() *DataGroup {
 	return nil
 }
 
+func (x *Op) GetDropDataGroup() uint32 {
+	if x != nil {
+		if x, ok := x.Op.(*Op_DropDataGroup); ok {
+			return x.DropDataGroup
+		}
+	}
+	return 0
+}
+
 func (x *Op) GetPutSettings() *Settings {
 	if x != nil {
 		if x, ok := x.Op.(*Op_PutSettings); ok {
@@ -873,6 +883,10 @@ type Op_PutDataGroup struct {
 	PutDataGroup *DataGroup `protobuf:"bytes,47,opt,name=put_data_group,json=putDataGroup,proto3,oneof"`
 }
 
+type Op_DropDataGroup struct {
+	DropDataGroup uint32 `protobuf:"varint,56,opt,name=drop_data_group,json=dropDataGroup,proto3,oneof"`
+}
+
 type Op_PutSettings struct {
 	PutSettings *Settings `protobuf:"bytes,52,opt,name=put_settings,json=putSettings,proto3,oneof"`
 }
@@ -969,6 +983,8 @@ func (*Op_FenceProcess) isOp_Op() {}
 func (*Op_EndProcess) isOp_Op() {}
 
 func (*Op_PutDataGroup) isOp_Op() {}
+
+func (*Op_DropDataGroup) isOp_Op() {}
 
 func (*Op_PutSettings) isOp_Op() {}
 
@@ -3128,6 +3144,7 @@ type DataGroup struct {
 	Bootstrap     []byte                 `protobuf:"bytes,3,opt,name=bootstrap,proto3" json:"bootstrap,omitempty"`
 	Ready         bool                   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
 	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`
+	Dedicated     bool                   `protobuf:"varint,15,opt,name=dedicated,proto3" json:"dedicated,omitempty"`
 	Epoch         uint32                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Survivor      []byte                 `protobuf:"bytes,7,opt,name=survivor,proto3" json:"survivor,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3195,6 +3212,13 @@ func (x *DataGroup) GetReady() bool {
 func (x *DataGroup) GetPinned() bool {
 	if x != nil {
 		return x.Pinned
+	}
+	return false
+}
+
+func (x *DataGroup) GetDedicated() bool {
+	if x != nil {
+		return x.Dedicated
 	}
 	return false
 }
@@ -3310,7 +3334,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\v2\x1f.trivium.catalog.ClusterVersionR\aversion\"B\n" +
 	"\x0eClusterVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
-	"\arelease\x18\x02 \x01(\fR\arelease\"\xe5\x13\n" +
+	"\arelease\x18\x02 \x01(\fR\arelease\"\x8f\x14\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -3362,7 +3386,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\rfence_process\x187 \x01(\v2\x18.trivium.catalog.ProcessH\x00R\ffenceProcess\x12!\n" +
 	"\vend_process\x18. \x01(\rH\x00R\n" +
 	"endProcess\x12B\n" +
-	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12>\n" +
+	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12(\n" +
+	"\x0fdrop_data_group\x188 \x01(\rH\x00R\rdropDataGroup\x12>\n" +
 	"\fput_settings\x184 \x01(\v2\x19.trivium.catalog.SettingsH\x00R\vputSettings\x12F\n" +
 	"\rraise_version\x185 \x01(\v2\x1f.trivium.catalog.ClusterVersionH\x00R\fraiseVersion\x12A\n" +
 	"\fremoved_node\x18< \x01(\v2\x1c.trivium.catalog.RemovedNodeH\x00R\vremovedNode\x124\n" +
@@ -3564,13 +3589,14 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
 	"\x06fenced\x18\x03 \x01(\bR\x06fenced\x12\x12\n" +
-	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xb5\x01\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xd3\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +
 	"\tbootstrap\x18\x03 \x01(\fR\tbootstrap\x12\x14\n" +
 	"\x05ready\x18\x04 \x01(\bR\x05ready\x12\x16\n" +
-	"\x06pinned\x18\x05 \x01(\bR\x06pinned\x12\x14\n" +
+	"\x06pinned\x18\x05 \x01(\bR\x06pinned\x12\x1c\n" +
+	"\tdedicated\x18\x0f \x01(\bR\tdedicated\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bsurvivor\x18\a \x01(\fR\bsurvivor\"\xc0\x01\n" +
 	"\bSettings\x12\x1f\n" +
@@ -3739,6 +3765,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_FenceProcess)(nil),
 		(*Op_EndProcess)(nil),
 		(*Op_PutDataGroup)(nil),
+		(*Op_DropDataGroup)(nil),
 		(*Op_PutSettings)(nil),
 		(*Op_RaiseVersion)(nil),
 		(*Op_RemovedNode)(nil),

@@ -10,7 +10,6 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
-	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // catchUpWait is how long a drain waits for lagging voters, which may have just restarted.
@@ -67,7 +66,7 @@ func (mgr *Manager) Move(ctx context.Context, group uint32, node string) error {
 	if r == nil {
 		return errStarting
 	}
-	if d, ok := r.Catalog.State().DataGroup(group); group != metasvc.CatalogGroup && (!ok || placement.Abandoned(d)) {
+	if d, ok := r.Catalog.State().DataGroup(group); group != metasvc.CatalogGroup && (!ok || d.Deleted()) {
 		return kernel.Errorf(kernel.CodeNotFound, "data group", fmt.Sprint(group), "no such data group")
 	}
 	// Transfer first, so that a refused transfer leaves no pin.
@@ -83,7 +82,7 @@ func (mgr *Manager) Move(ctx context.Context, group uint32, node string) error {
 }
 
 // Rebalance undoes all calls of Move and transfers each data group to its preferred leader,
-// unless that node cannot lead now.
+// unless that node cannot lead now. If the load is uneven, the cluster then balances it in the background.
 func (mgr *Manager) Rebalance(ctx context.Context) error {
 	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_UNPIN})
 	if err == nil {

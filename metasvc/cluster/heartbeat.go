@@ -430,6 +430,7 @@ func (mgr *Manager) info() *Info {
 	info.VolatileLow = mgr.cfg.VolatileLow != nil && mgr.cfg.VolatileLow()
 	info.Starting = mgr.cfg.Starting != nil && mgr.cfg.Starting()
 	info.Zone = mgr.cfg.Zone
+	info.Rebalancing = mgr.balancer.status.Load()
 	info.MinClusterVersion, info.MaxClusterVersion = self.Versions.Min, self.Versions.Max
 	info.Epochs = mgr.mux.Epochs()
 	mgr.settings.describe(info)
@@ -478,6 +479,7 @@ func (mgr *Manager) groupInfo(g *Replica) *GroupInfo {
 	}
 	if one.Leads {
 		one.Behind = mgr.rollback.behind(g.ID, g.Raft)
+		one.Load = mgr.loadReport(g.ID)
 	}
 	return one
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
@@ -38,6 +39,10 @@ type Manager struct {
 	peerCache *peerCache
 	settings  *nodeSettings
 	brokers   *brokerConns
+	balancer  balancer
+	throttle  *rate.Limiter // see balanceRate
+	meter     atomic.Pointer[Meter]
+	loads     atomic.Pointer[map[uint32]kernel.Load]
 
 	self         atomic.Pointer[Identity]
 	replicas     atomic.Pointer[Replicas]
@@ -98,6 +103,8 @@ func newNode(cfg Config) (*Manager, error) {
 		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
 	n.brokers = newBrokerConns(n)
+	n.balancer.mgr = n
+	n.throttle = rate.NewLimiter(balanceRate, segmentChunk)
 	if cfg.Leaders == nil {
 		n.cfg.Leaders = new(Leaders)
 	}
@@ -160,6 +167,7 @@ func (mgr *Manager) Attach(r Replicas) {
 		mgr.work.Go(mgr.heartbeatLoop)
 		mgr.work.Go(mgr.observe)
 		mgr.work.Go(mgr.reconcile)
+		mgr.work.Go(mgr.balancer.run)
 	})
 }
 

@@ -172,6 +172,9 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 		out.Index, err = mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return v.pin(op.Target, string(op.Node)) })
 	case clusterpb.Operation_UNPIN:
 		out.Index, err = mgr.changeGroups(ctx, mgr.unpin)
+		mgr.balancer.request()
+	case clusterpb.Operation_PAUSE:
+		out.Index, err = mgr.pause(ctx, !op.Undo)
 	case clusterpb.Operation_MOVE:
 		err = mgr.move(ctx, g, string(op.Node))
 	case clusterpb.Operation_BARRIER:

@@ -117,6 +117,7 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 	v := mgr.view()
 	mgr.observeJoin(v)
 	mgr.settings.observe(v)
+	mgr.observeLoads(v)
 	run := func(id uint32, d *catalog.DataGroup) {
 		if groups[id] == nil {
 			groups[id], idle[id] = &groupTasks{}, true

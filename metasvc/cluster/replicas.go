@@ -25,10 +25,10 @@ func (mgr *Manager) lost(raftID string, leadSince time.Time) bool {
 // newPlanner returns the planner of the catalog leader.
 func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner {
 	settings := mgr.settings.effective(v.state)
-	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor}
+	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor, Paused: v.state.RebalancePaused()}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
-		one := placement.Node{ID: c.Raft, Zone: c.Zone, Low: v.infos[c.Raft].GetLow()}
+		one := placement.Node{ID: c.Raft, Zone: c.Zone, Low: v.infos[c.Raft].GetLow(), Slow: v.infos[c.Raft].GetSlow()}
 		switch i := v.infos[c.Raft]; {
 		case c.Leaving:
 			one.State = placement.Leaving
@@ -47,6 +47,7 @@ func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner 
 		}
 		p.Groups = append(p.Groups, one)
 	})
+	mgr.measure(v, p)
 	return p
 }
 
@@ -105,7 +106,7 @@ func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 		return mgr.staleStep(v, d, g)
 	case assigned || g == nil:
 		return nil
-	case placement.Abandoned(d):
+	case d.Deleted():
 		return func(context.Context) error {
 			g.Close()
 			return mgr.dropReplica(d.ID, g.Epoch, g.Raft.Term()+1, math.MaxUint64)
@@ -182,6 +183,6 @@ func (mgr *Manager) AwaitDataGroups(ctx context.Context, seedTime time.Duration)
 		if time.Since(begun) < seedTime {
 			nodes = max(nodes, seeds)
 		}
-		return ready >= min(cmp.Or(mgr.settings.effective(s).DataGroups, nodes), placement.MaxDataGroups)
+		return ready >= cmp.Or(mgr.settings.effective(s).DataGroups, nodes)
 	})
 }

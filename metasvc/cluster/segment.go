@@ -155,7 +155,8 @@ func (s service) Backup(req *clusterpb.BackupRequest, stream chunkSender) error 
 
 // Segment implements clusterpb.NodeServer.
 func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) error {
-	if _, err := s.memberCaller(stream.Context()); err != nil {
+	from, err := s.memberCaller(stream.Context())
+	if err != nil {
 		return err // the local catalog may be stale; the caller tries other peers and then retries
 	}
 	g := s.replicas.Load().group(req.Group)
@@ -176,8 +177,9 @@ func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) erro
 		return err
 	}
 	sent, done := make(chan struct{}, 1), make(chan error, 1)
+	w := s.throttled(stream.Context(), chunkWriter{stream, sent}, req.Group, from.Node)
 	s.sends.Go(func() {
-		_, err := io.CopyBuffer(chunkWriter{stream, sent}, io.NewSectionReader(file, req.From, max(size-req.From, 0)), make([]byte, segmentChunk))
+		_, err := io.CopyBuffer(w, io.NewSectionReader(file, req.From, max(size-req.From, 0)), make([]byte, segmentChunk))
 		done <- errors.Join(err, file.Close())
 	})
 	for {

@@ -14,7 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
-	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // Defaults of Config.Settings.
@@ -25,6 +24,7 @@ const (
 
 // Limits of the settings. The configuration has the same.
 const (
+	maxDataGroups   = 256
 	minReplaceAfter = time.Second
 	minHeartbeat    = 100 * time.Millisecond
 	maxHeartbeat    = 30 * time.Second
@@ -44,8 +44,8 @@ type setting struct {
 
 var settings = []setting{
 	{"cluster.data_groups", func(s catalog.Settings) string { return strconv.Itoa(s.DataGroups) }, func(s *catalog.Settings, text string) (err error) {
-		if s.DataGroups, err = strconv.Atoi(text); err != nil || s.DataGroups < 0 || s.DataGroups > placement.MaxDataGroups {
-			return fmt.Errorf("want a number from 0 to %d", placement.MaxDataGroups)
+		if s.DataGroups, err = strconv.Atoi(text); err != nil || s.DataGroups < 0 || s.DataGroups > maxDataGroups {
+			return fmt.Errorf("want a number from 0 to %d", maxDataGroups)
 		}
 		return nil
 	}},
@@ -287,7 +287,7 @@ func (mgr *Manager) configure(ctx context.Context, values map[string]string) (ui
 		}
 	}
 	if have := len(v.dataGroups()); next.DataGroups != before.DataGroups && next.DataGroups != 0 && next.DataGroups < have {
-		return 0, kernel.Errorf(kernel.CodePrecondition, "", "", "the cluster has %d data groups, and groups are never removed", have)
+		return 0, kernel.Errorf(kernel.CodePrecondition, "", "", "the cluster has %d data groups, and groups are never merged", have)
 	}
 	if stored, ok := v.state.Settings(); !ok || stored != next {
 		if _, err := c.Do(ctx, catalog.PutSettings{Settings: next}); err != nil {

@@ -49,6 +49,8 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 		}
 		out.Nodes = append(out.Nodes, one)
 	}
+	out.Rebalancing = v.rebalancing()
+	mgr.describeLoads(v, &out)
 	return out
 }
 
@@ -58,7 +60,7 @@ func (v *view) describeGroup(d *catalog.DataGroup) kernel.ClusterGroup {
 	voters := v.voters(d)
 	out := kernel.ClusterGroup{Group: d.ID, Leader: v.name(leader), Term: g.GetTerm(), Commit: g.GetCommit(),
 		Voters: v.names(voters), Learners: v.names(g.GetLearners()), Lagging: v.names(v.lagging(d)),
-		Replicas: v.names(d.Replicas), Pinned: d.Pinned, Ready: d.Ready}
+		Replicas: v.names(d.Replicas), Pinned: d.Pinned, Dedicated: d.Dedicated, Ready: d.Ready}
 	storing := 0
 	for _, id := range voters {
 		storing += count(v.stores(id, d.ID))

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/placement"
 )
 
 // view is a snapshot of what this node knows about the cluster.
@@ -101,10 +100,10 @@ func (v *view) group(id uint32) (best *GroupInfo, leader string) {
 	return best, leader
 }
 
-// dataGroups returns the data groups that are not abandoned.
+// dataGroups returns the data groups that are not deleted.
 func (v *view) dataGroups() (list []*catalog.DataGroup) {
 	v.state.DataGroups(func(g *catalog.DataGroup) {
-		if !placement.Abandoned(g) {
+		if !g.Deleted() {
 			list = append(list, g)
 		}
 	})

@@ -29,7 +29,7 @@ func (p *Planner) converge(t *testing.T) {
 	for range 100 {
 		changed := p.Plan()
 		for _, g := range p.Groups {
-			left := slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return slices.Contains(g.Replicas, id) || p.state(id) >= Lost })
+			left := slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return slices.Contains(g.Replicas, id) || p.member(id).State >= Lost })
 			if len(left) > 1 && g.Ready {
 				t.Fatalf("group %d moves from %v to %v, want one replica at a time", g.ID, g.Voters, g.Replicas)
 			}
@@ -46,17 +46,18 @@ func (p *Planner) converge(t *testing.T) {
 // one between the nodes that are up.
 func (p *Planner) checkBalanced(t *testing.T) {
 	t.Helper()
+	p.takeCensus()
 	var replicas, leaders []int
 	for _, n := range p.Nodes {
-		if n.State == Up {
-			replicas, leaders = append(replicas, p.replicas(n.ID)), append(leaders, p.leaders(n.ID, true))
+		if m := p.member(n.ID); n.State == Up {
+			replicas, leaders = append(replicas, m.replicas), append(leaders, m.leaders+m.pinned)
 		}
 	}
 	if slices.Max(replicas)-slices.Min(replicas) > 1 || slices.Max(leaders)-slices.Min(leaders) > 1 {
 		t.Errorf("nodes have %v replicas and %v leaders, want a difference of at most one", replicas, leaders)
 	}
 	for _, g := range p.Groups {
-		if want := min(p.Factor, len(replicas)); !Abandoned(&g.DataGroup) && (len(g.Replicas) != want || !g.Ready) {
+		if want := min(p.Factor, len(replicas)); !g.Deleted() && (len(g.Replicas) != want || !g.Ready) {
 			t.Errorf("group %+v, want it ready with %d replicas", g.DataGroup, want)
 		}
 	}
@@ -72,7 +73,7 @@ func TestPlanBalancesGrowingCluster(t *testing.T) {
 						p.grow(n)
 						p.converge(t)
 						p.checkBalanced(t)
-						if want := min(n, MaxDataGroups); count == 0 && len(p.Groups) != want || count > 0 && len(p.Groups) != count {
+						if count == 0 && len(p.Groups) != n || count > 0 && len(p.Groups) != count {
 							t.Fatalf("%d nodes have %d groups", n, len(p.Groups))
 						}
 					}
@@ -92,7 +93,7 @@ func TestPlanBalancesShrinkingCluster(t *testing.T) {
 			p.Nodes[i].State = Leaving
 			p.converge(t)
 			p.checkBalanced(t)
-			if n := p.replicas(p.Nodes[i].ID); n != 0 || len(p.Groups) != 8 {
+			if n := p.member(p.Nodes[i].ID).replicas; n != 0 || len(p.Groups) != 8 {
 				t.Fatalf("seed %d: the leaving node has %d replicas of %d groups, want 0 of 8", seed, n, len(p.Groups))
 			}
 		}
@@ -116,7 +117,7 @@ func TestPlanReplacesOnlyLostNodes(t *testing.T) {
 	}
 	p.Nodes[2].State = Lost
 	p.converge(t)
-	if n := p.replicas("3"); n != 0 {
+	if n := p.member("3").replicas; n != 0 {
 		t.Errorf("the lost node has %d replicas, want 0", n)
 	}
 	p.checkBalanced(t)
@@ -165,7 +166,7 @@ func TestPlanAbandonsGroupOfLostBootstrapNode(t *testing.T) {
 	p.converge(t)
 	p.Nodes[3].State = Up
 	p.converge(t)
-	if !Abandoned(&p.Groups[3].DataGroup) || len(p.Groups) != 5 {
+	if !p.Groups[3].Deleted() || len(p.Groups) != 5 {
 		t.Errorf("group 4 = %+v of %d groups, want it abandoned and replaced by group 5", p.Groups[3].DataGroup, len(p.Groups))
 	}
 	p.checkBalanced(t)

@@ -46,7 +46,7 @@ var ErrGone error = &kernel.Error{Code: kernel.CodeDropped, Detail: "the node ha
 // Cluster tells a Router where to send calls. It must be safe for concurrent use.
 type Cluster interface {
 	// Locate returns the Raft ID of the node that serves l, or "" if that is unknown. gone is
-	// set for a process that has ended.
+	// set for a process that has ended, and for a data group that was deleted.
 	Locate(l kernel.Location) (node string, gone bool)
 	// Changed returns a channel that is closed when an answer of Locate may have changed.
 	Changed() <-chan struct{}

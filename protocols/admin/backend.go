@@ -56,7 +56,7 @@ type clusterAdmin interface {
 	Drain(ctx context.Context, node string, force bool) error
 	Undrain(ctx context.Context, node string) error
 	Move(ctx context.Context, group uint32, node string) error
-	Rebalance(ctx context.Context) error
+	rebalancer
 	Recover(ctx context.Context, group uint32, acceptLoss bool) (kernel.GroupRecovery, error)
 	Settings() map[string]string
 	Configure(ctx context.Context, values map[string]string) error

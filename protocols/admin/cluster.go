@@ -118,14 +118,6 @@ func clusterMove(c *call) error {
 	return c.noContent()
 }
 
-// clusterRebalance is POST /api/cluster/rebalance. It responds with the new status.
-func clusterRebalance(c *call) error {
-	if err := c.s.cluster.Rebalance(c.r.Context()); err != nil {
-		return err
-	}
-	return clusterStatus(c)
-}
-
 // clusterRecover is POST /api/cluster/groups/{group}/recover.
 func clusterRecover(c *call) error {
 	group, err := strconv.ParseUint(c.args[0], 10, 32)
@@ -177,6 +169,8 @@ type clusterInfo struct {
 	Version clusterVersionInfo `json:"version"`
 	Nodes   []clusterNodeInfo  `json:"nodes"`
 	Groups  []clusterGroupInfo `json:"groups"`
+
+	Rebalance rebalanceInfo `json:"rebalance"`
 }
 
 type clusterNodeInfo struct {
@@ -192,6 +186,8 @@ type clusterNodeInfo struct {
 	Leads     []uint32             `json:"leads"`
 	Replicas  []clusterReplicaInfo `json:"replicas"`
 	Removal   *removalInfo         `json:"removal,omitempty"`
+	Load      loadInfo             `json:"load"` // of the groups that it leads
+	Stored    int64                `json:"stored_bytes"`
 
 	Mismatches []string `json:"settings_mismatches,omitempty"`
 }
@@ -234,14 +230,19 @@ type clusterGroupInfo struct {
 	Replicas []string `json:"replicas"` // assigned; the first is the preferred leader
 	Pinned   bool     `json:"pinned"`   // an operator chose the preferred leader
 	Ready    bool     `json:"ready"`
+
+	Dedicated bool     `json:"dedicated"`
+	Load      loadInfo `json:"load"`
 }
 
 func clusterStatus(c *call) error {
 	s := c.s.cluster.Status()
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Version: c.clusterVersion(), Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
+	out.Rebalance = newRebalanceInfo(s.Rebalancing)
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
-			Zone: n.Zone, Mismatches: n.Mismatches, Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal)}
+			Zone: n.Zone, Mismatches: n.Mismatches, Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal),
+			Load: newLoadInfo(n.Led), Stored: int64(n.Stored[kernel.LoadBytes])}
 		for _, r := range n.Replicas {
 			info.Replicas = append(info.Replicas, clusterReplicaInfo{r.Group, r.Leads, r.Votes, r.FullyReplicated, r.Behind, r.Applied, r.Lag, r.MissingBytes})
 			if r.Leads {
@@ -252,7 +253,8 @@ func clusterStatus(c *call) error {
 	}
 	for _, g := range s.Groups {
 		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit, Lagging: nonNil(g.Lagging), Quorum: g.Quorum,
-			Voters: nonNil(g.Voters), Learners: nonNil(g.Learners), Replicas: nonNil(g.Replicas), Pinned: g.Pinned, Ready: g.Ready})
+			Voters: nonNil(g.Voters), Learners: nonNil(g.Learners), Replicas: nonNil(g.Replicas), Pinned: g.Pinned, Ready: g.Ready,
+			Dedicated: g.Dedicated, Load: newLoadInfo(g.Load)})
 	}
 	return c.writeJSON(out)
 }

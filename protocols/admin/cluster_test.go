@@ -103,6 +103,15 @@ func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, erro
 
 func (f *fakeCluster) Rebalance(context.Context) error { return nil }
 
+func (f *fakeCluster) PreviewRebalance(context.Context) ([]kernel.RebalanceStep, error) {
+	return []kernel.RebalanceStep{{Kind: kernel.RebalanceSplit, Group: 1, NewGroup: 4, Load: kernel.Load{kernel.LoadQueues: 12}}}, nil
+}
+
+func (f *fakeCluster) PauseRebalance(_ context.Context, paused bool) error {
+	f.lastOp = map[bool]string{true: "paused true", false: "paused false"}[paused]
+	return nil
+}
+
 func (f *fakeCluster) Recover(_ context.Context, _ uint32, acceptLoss bool) (kernel.GroupRecovery, error) {
 	if !acceptLoss {
 		return kernel.GroupRecovery{}, kernel.Errorf(kernel.CodePrecondition, "", "", "messages would be lost")
@@ -159,6 +168,10 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "POST", "cluster/groups/1/recover", `{}`, 400, "would be lost", ""},
 		{"administrator", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 200, `"node":"3"`, "recover"},
 		{"administrator", "GET", "cluster/settings", "", 200, `"cluster.heartbeat":"1s"`, ""},
+		{"administrator", "GET", "cluster/rebalance/plan", "", 200, `{"steps":[{"kind":"split","data_group":1,"new_data_group":4,"load":{"queues":12,`, ""},
+		{"monitoring", "PUT", "cluster/rebalance/pause", "", 401, "", ""},
+		{"administrator", "PUT", "cluster/rebalance/pause", "", 204, "", "paused true"},
+		{"administrator", "DELETE", "cluster/rebalance/pause", "", 204, "", "paused false"},
 		{"monitoring", "PUT", "cluster/settings", `{"cluster.data_groups":4}`, 401, "", ""},
 		{"administrator", "PUT", "cluster/settings", `{"cluster.data_groups":4}`, 204, "", "configure 4"},
 		{"administrator", "PUT", "cluster/settings", `{}`, 400, "", ""},

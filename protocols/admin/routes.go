@@ -39,6 +39,8 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"cluster/groups/{group}/recover", roleNodeAdministrator, methods{onPost: inCluster(clusterRecover)}},
 	{"cluster/settings", roleNodeAdministrator, methods{onGet: inCluster(clusterSettings), onPut: inCluster(clusterConfigure)}},
 	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
+	{"cluster/rebalance/plan", roleNodeAdministrator, methods{onGet: inCluster(clusterRebalancePlan)}},
+	{"cluster/rebalance/pause", roleNodeAdministrator, methods{onPut: inCluster(clusterPause(true)), onDelete: inCluster(clusterPause(false))}},
 })
 
 var clusterResources = []resource{

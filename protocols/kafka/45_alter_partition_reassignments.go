@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -15,8 +17,8 @@ import (
 // v1: the client may forbid a change of the replication factor (KIP-860)
 //
 // A partition has the replicas of its data group, so no data moves. The request sets only the
-// number of replicas that are listed for the topic, at once and for all its partitions. It needs
-// the configure permission on the topic.
+// number of replicas that are listed for the topic, at once and for all its partitions. An assignment
+// that Metadata would not list afterwards is refused. It needs the configure permission on the topic.
 
 func (c *conn) handleAlterPartitionReassignments(req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
 	mayChange := req.Version < 1 || req.AllowReplicationFactorChange
@@ -48,6 +50,10 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicaAssignment.Code, new("partitions must be assigned to distinct, existing brokers")
 		case !mayChange && len(qp.Replicas) != len(view.partition(t, qp.Partition).replicas):
 			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicationFactor.Code, new("the request does not allow changing the replication factor")
+		case !sameAssignment(qp.Replicas, view.listed(t, qp.Partition, len(qp.Replicas))):
+			text := fmt.Sprintf("the cluster places partitions by itself, so the only possible assignment of this size is %v; see `trivium cluster rebalance`",
+				view.listed(t, qp.Partition, len(qp.Replicas)))
+			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicaAssignment.Code, &text
 		default:
 			mixed = mixed || factor != 0 && factor != len(qp.Replicas)
 			factor = len(qp.Replicas)
@@ -66,6 +72,17 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 		rp.ErrorCode, rp.ErrorMessage = code, text
 	}
 	return out
+}
+
+// listed returns the replicas that Metadata lists for a partition with a replication factor.
+func (v *clusterView) listed(t *kernel.Topic, index int32, factor int) []int32 {
+	return v.placement(placementKey{t.LocationOf(index), factor}).replicas
+}
+
+// sameAssignment reports whether two lists of distinct brokers have the same members and the same
+// preferred leader.
+func sameAssignment(a, b []int32) bool {
+	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b))) && a[0] == b[0]
 }
 
 func setReplicationFactor(factor int) kernel.ConfigChange {

@@ -59,6 +59,8 @@ type Partition struct {
 	end   atomic.Int64
 	size  atomic.Int64 // bytes of the batches in runs and head
 
+	appended atomic.Int64 // bytes linked since the log was opened
+
 	dropped atomic.Bool
 
 	mu      sync.Mutex
@@ -88,6 +90,9 @@ func (p *Partition) End() int64 { return p.end.Load() }
 // is entirely below Start, a batch in a segment until its whole run is.
 func (p *Partition) Bytes() int64 { return p.size.Load() }
 
+// Appended returns the size of the batches that were linked since the log was opened.
+func (p *Partition) Appended() int64 { return p.appended.Load() }
+
 // Link appends the batch of length bytes at position off in body. Its records have the
 // offsets base to base+lastDelta, and maxTS is their highest timestamp in ms. The caller
 // has validated the batch. Link panics if base is below End, because offsets are never
@@ -115,6 +120,7 @@ func (p *Partition) link(base int64, body *Body, off, length int, lastDelta int3
 		p.log.dirty = append(p.log.dirty, p)
 	}
 	p.size.Add(int64(length))
+	p.appended.Add(int64(length))
 	p.log.headBytes.Add(int64(length))
 
 	p.mu.Lock()

@@ -3,7 +3,6 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ type clusterInfo struct {
 	Version                *versionInfo
 	Nodes                  []nodeInfo
 	Groups                 []raftGroupInfo
+	Rebalance              rebalanceInfo
 }
 
 // raftGroupInfo is one Raft group of a clusterInfo.
@@ -41,7 +41,9 @@ type nodeInfo struct {
 	Replicas []replicaInfo
 	Removal  *removalInfo // nil unless the node is being removed
 
-	Mismatches []string `json:"settings_mismatches"`
+	Load        loadInfo
+	StoredBytes int64    `json:"stored_bytes"`
+	Mismatches  []string `json:"settings_mismatches"`
 }
 
 // replicaInfo is one replica of a nodeInfo.
@@ -130,7 +132,7 @@ func checkQuorum(raw json.RawMessage) error {
 	return nil
 }
 
-// printCluster prints a status as two tables.
+// printCluster prints a status as tables.
 func (a *app) printCluster(raw json.RawMessage) error {
 	var s clusterInfo
 	var lists struct{ Nodes, Groups rawList }
@@ -162,6 +164,12 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	if slices.ContainsFunc(s.Nodes, func(n nodeInfo) bool { return n.Load != loadInfo{} }) {
+		fmt.Fprintln(a.out)
+		if err := a.printLoads(s.Nodes); err != nil {
+			return err
+		}
+	}
 	fmt.Fprintln(a.out)
 	err = a.print(lists.Groups, []column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
 		{"voters", "voters"}, {"lagging", "lagging"}, {"learners", "learners"}, {"replicas", "replicas"}})
@@ -171,8 +179,9 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	return err
 }
 
-// progress describes the removals and the replicas that are catching up, one per line.
+// progress describes the balancing, the removals and the replicas that are catching up, one per line.
 func (s *clusterInfo) progress() (lines []string) {
+	lines = s.Rebalance.progress()
 	for _, n := range s.Nodes {
 		if n.Removal != nil {
 			lines = append(lines, fmt.Sprintf("node %s is being removed: %v", cell(n.Name), n.Removal))
@@ -240,35 +249,6 @@ func forced(path string, force bool) string {
 		return path + "?force=true"
 	}
 	return path
-}
-
-func (a *app) clusterRebalance() *cobra.Command {
-	var wait bool
-	cmd := a.verb("rebalance", "Spread the leaders of the data groups over the nodes", 0, 0, func(c *client, _ []string) error {
-		start := time.Now()
-		var s clusterInfo
-		if err := c.do(http.MethodPost, "cluster/rebalance", nil, &s, nil); err != nil {
-			return err
-		}
-		if wait {
-			err := await(c, fmt.Errorf("a Raft group has no leader after %v", moveTimeout), func(now *clusterInfo) bool {
-				s = *now
-				return s.led("") == 0
-			})
-			if err != nil {
-				return err
-			}
-		}
-		leaders, text := map[uint32]string{}, []string{}
-		for _, g := range s.Groups {
-			leaders[g.Group], text = g.Leader, append(text, fmt.Sprintf("%d=%s", g.Group, cell(g.Leader)))
-		}
-		return a.report(start, map[string]any{"leaders": leaders}, "leaders by data group: %s", strings.Join(text, " "))
-	})
-	cmd.Long = "Spread the leaders of the data groups over the nodes that are not drained. Leaders\n" +
-		"chosen with `trivium cluster move` may change."
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the queried node knows a leader for every Raft group")
-	return cmd
 }
 
 func (a *app) clusterMove() *cobra.Command {

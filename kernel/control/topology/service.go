@@ -36,6 +36,8 @@ type Config struct {
 	Discards   *kernel.Discards
 	// Standalone reports whether the node is the only member of its cluster.
 	Standalone func() bool
+	// Loads returns the loads of the data groups, by which new topics are placed. It may be nil.
+	Loads func() map[uint32]kernel.Load
 	// HasConsumerGroup reports whether a Kafka consumer group reads a topic.
 	HasConsumerGroup func(context.Context, *kernel.Topic) (bool, error)
 	// AutoCreateTopics lets Kafka clients create topics on first use, with
@@ -100,6 +102,7 @@ func New(cfg Config) *Service {
 	s.limitLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cleanup.wake = make(chan struct{}, 1)
+	s.placer.loads = cfg.Loads
 	s.recent.synced = cfg.Controller.Synced
 	s.recent.revisions = make(map[objectKey]uint64)
 	s.unwatch = s.view.Watch(s.recent.watch)

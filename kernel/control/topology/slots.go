@@ -14,7 +14,7 @@ const lockSlots = "slots"
 // ReadyGroups returns the IDs of the data groups that can store data, in ascending order.
 func ReadyGroups(s *catalog.State) (ids []uint32) {
 	s.DataGroups(func(g *catalog.DataGroup) {
-		if g.Ready {
+		if g.Open() {
 			ids = append(ids, g.ID)
 		}
 	})

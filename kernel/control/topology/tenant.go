@@ -97,7 +97,7 @@ func (s *Service) PutTenants(ctx context.Context, tenants []kernel.Tenant) error
 // newHome returns the ready data group with the lowest count in tenants.
 func newHome(s *catalog.State, tenants map[uint32]int) (home uint32) {
 	s.DataGroups(func(g *catalog.DataGroup) {
-		if g.Ready && (home == 0 || tenants[g.ID] < tenants[home]) {
+		if g.Open() && (home == 0 || tenants[g.ID] < tenants[home]) {
 			home = g.ID
 		}
 	})

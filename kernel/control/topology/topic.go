@@ -126,7 +126,7 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 		next := *t
 		next.Partitions = count
 		if t.Spread != nil {
-			next.Spread = spread(c.s.view.State(), t.Spread, count)
+			next.Spread = c.s.placer.spread(c.s.view.State(), t.Spread, count)
 		}
 		return &next, nil
 	})

@@ -14,7 +14,7 @@ import (
 const SlotCount = 256
 
 // slotSize is the length of one slot in Slots.
-const slotSize = 8
+const slotSize = catalog.SlotSize
 
 // SlotOf returns the slot of a client ID. Stored sessions depend on it, so it must not change.
 func SlotOf(clientID string) int { return int(xxhash.Sum64String(clientID) % SlotCount) }
@@ -32,7 +32,7 @@ func NewSlots(groups []uint32) Slots {
 	return s
 }
 
-func slotsKey(tenant string) string { return "slots/" + tenant }
+func slotsKey(tenant string) string { return catalog.SlotsPrefix + tenant }
 
 // SlotsOf returns a tenant's slots, which must not be modified.
 func SlotsOf(s *catalog.State, tenant string) Slots {

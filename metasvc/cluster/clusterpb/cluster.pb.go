@@ -31,13 +31,14 @@ const (
 	Operation_REMOVE      Operation_Kind = 1  // start the removal of node
 	Operation_DRAIN       Operation_Kind = 2  // mark node as draining
 	Operation_PIN         Operation_Kind = 3  // make node the preferred leader of target
-	Operation_UNPIN       Operation_Kind = 4  // let the planner choose all preferred leaders
+	Operation_UNPIN       Operation_Kind = 4  // let the planner choose all preferred leaders, and balance the load
 	Operation_MOVE        Operation_Kind = 5  // transfer leadership to node
 	Operation_BARRIER     Operation_Kind = 6  // return an index that covers all confirmed writes
 	Operation_RELEASE     Operation_Kind = 7  // confirm that the caller is not a member
 	Operation_FINALIZE    Operation_Kind = 8  // raise the cluster version
 	Operation_CONFIGURE   Operation_Kind = 20 // change cluster-wide settings
 	Operation_RECOVER     Operation_Kind = 21 // continue target, which has lost its quorum, from one replica
+	Operation_PAUSE       Operation_Kind = 30 // stop balancing
 )
 
 // Enum value maps for Operation_Kind.
@@ -54,6 +55,7 @@ var (
 		8:  "FINALIZE",
 		20: "CONFIGURE",
 		21: "RECOVER",
+		30: "PAUSE",
 	}
 	Operation_Kind_value = map[string]int32{
 		"UNSPECIFIED": 0,
@@ -67,6 +69,7 @@ var (
 		"FINALIZE":    8,
 		"CONFIGURE":   20,
 		"RECOVER":     21,
+		"PAUSE":       30,
 	}
 )
 
@@ -94,7 +97,172 @@ func (x Operation_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Operation_Kind.Descriptor instead.
 func (Operation_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10, 0}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{16, 0}
+}
+
+type UnitsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnitsRequest) Reset() {
+	*x = UnitsRequest{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnitsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnitsRequest) ProtoMessage() {}
+
+func (x *UnitsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnitsRequest.ProtoReflect.Descriptor instead.
+func (*UnitsRequest) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *UnitsRequest) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+type UnitList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Units         []*Unit                `protobuf:"bytes,1,rep,name=units,proto3" json:"units,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnitList) Reset() {
+	*x = UnitList{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnitList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnitList) ProtoMessage() {}
+
+func (x *UnitList) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnitList.ProtoReflect.Descriptor instead.
+func (*UnitList) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *UnitList) GetUnits() []*Unit {
+	if x != nil {
+		return x.Units
+	}
+	return nil
+}
+
+// Unit is a placement.Unit.
+type Unit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Index         int32                  `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	Load          []float64              `protobuf:"fixed64,5,rep,packed,name=load,proto3" json:"load,omitempty"` // by kernel.LoadKind
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unit) Reset() {
+	*x = Unit{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unit) ProtoMessage() {}
+
+func (x *Unit) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unit.ProtoReflect.Descriptor instead.
+func (*Unit) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Unit) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *Unit) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *Unit) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *Unit) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *Unit) GetLoad() []float64 {
+	if x != nil {
+		return x.Load
+	}
+	return nil
 }
 
 type ProbeRequest struct {
@@ -106,7 +274,7 @@ type ProbeRequest struct {
 
 func (x *ProbeRequest) Reset() {
 	*x = ProbeRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -118,7 +286,7 @@ func (x *ProbeRequest) String() string {
 func (*ProbeRequest) ProtoMessage() {}
 
 func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[0]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -131,7 +299,7 @@ func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
 func (*ProbeRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{0}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ProbeRequest) GetRaft() string {
@@ -150,7 +318,7 @@ type ProbeReply struct {
 
 func (x *ProbeReply) Reset() {
 	*x = ProbeReply{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -162,7 +330,7 @@ func (x *ProbeReply) String() string {
 func (*ProbeReply) ProtoMessage() {}
 
 func (x *ProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[1]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -175,7 +343,7 @@ func (x *ProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
 func (*ProbeReply) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{1}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ProbeReply) GetClosed() bool {
@@ -216,13 +384,14 @@ type Info struct {
 	Heartbeat         int64                  `protobuf:"varint,33,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`                                                                            // the cluster.heartbeat that it runs with, in nanoseconds
 	Epochs            map[uint32]uint32      `protobuf:"bytes,34,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`       // the latest that it knows, by data group; 0 is omitted
 	VolatileLow       bool                   `protobuf:"varint,19,opt,name=volatile_low,json=volatileLow,proto3" json:"volatile_low,omitempty"`                                                     // the in-memory group has no disk space for its backlog
+	Rebalancing       *Rebalancing           `protobuf:"bytes,50,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`                                                                         // set by the catalog leader
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Info) Reset() {
 	*x = Info{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -234,7 +403,7 @@ func (x *Info) String() string {
 func (*Info) ProtoMessage() {}
 
 func (x *Info) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -247,7 +416,7 @@ func (x *Info) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Info.ProtoReflect.Descriptor instead.
 func (*Info) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Info) GetNode() string {
@@ -446,6 +615,236 @@ func (x *Info) GetVolatileLow() bool {
 	return false
 }
 
+func (x *Info) GetRebalancing() *Rebalancing {
+	if x != nil {
+		return x.Rebalancing
+	}
+	return nil
+}
+
+// Rebalancing is a kernel.Rebalancing.
+type Rebalancing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Active        bool                   `protobuf:"varint,1,opt,name=active,proto3" json:"active,omitempty"`
+	Waiting       string                 `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Step          *Step                  `protobuf:"bytes,3,opt,name=step,proto3" json:"step,omitempty"`
+	Steps         uint32                 `protobuf:"varint,4,opt,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rebalancing) Reset() {
+	*x = Rebalancing{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rebalancing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rebalancing) ProtoMessage() {}
+
+func (x *Rebalancing) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rebalancing.ProtoReflect.Descriptor instead.
+func (*Rebalancing) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Rebalancing) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
+func (x *Rebalancing) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
+func (x *Rebalancing) GetStep() *Step {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+func (x *Rebalancing) GetSteps() uint32 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+// Step is a kernel.RebalanceStep.
+type Step struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Group         uint32                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"`
+	NewGroup      uint32                 `protobuf:"varint,3,opt,name=new_group,json=newGroup,proto3" json:"new_group,omitempty"`
+	From          string                 `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
+	To            string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`
+	Leader        string                 `protobuf:"bytes,6,opt,name=leader,proto3" json:"leader,omitempty"`
+	Load          []float64              `protobuf:"fixed64,7,rep,packed,name=load,proto3" json:"load,omitempty"` // by kernel.LoadKind
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Step) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Step) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Step) GetNewGroup() uint32 {
+	if x != nil {
+		return x.NewGroup
+	}
+	return 0
+}
+
+func (x *Step) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *Step) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *Step) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *Step) GetLoad() []float64 {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+// LoadReport is a cluster.LoadReport.
+type LoadReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        []float64              `protobuf:"fixed64,1,rep,packed,name=values,proto3" json:"values,omitempty"` // by kernel.LoadKind
+	LastGroup     uint32                 `protobuf:"varint,2,opt,name=last_group,json=lastGroup,proto3" json:"last_group,omitempty"`
+	Vacant        bool                   `protobuf:"varint,3,opt,name=vacant,proto3" json:"vacant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadReport) Reset() {
+	*x = LoadReport{}
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadReport) ProtoMessage() {}
+
+func (x *LoadReport) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadReport.ProtoReflect.Descriptor instead.
+func (*LoadReport) Descriptor() ([]byte, []int) {
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *LoadReport) GetValues() []float64 {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *LoadReport) GetLastGroup() uint32 {
+	if x != nil {
+		return x.LastGroup
+	}
+	return 0
+}
+
+func (x *LoadReport) GetVacant() bool {
+	if x != nil {
+		return x.Vacant
+	}
+	return false
+}
+
 // GroupInfo is the status of a node's replica of a Raft group.
 type GroupInfo struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -464,13 +863,14 @@ type GroupInfo struct {
 	MissingBytes    int64                  `protobuf:"varint,13,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"` // size of the segment files that the replica has yet to fetch
 	Epoch           uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	LastTerm        uint64                 `protobuf:"varint,21,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"` // term of the last log entry
+	Load            *LoadReport            `protobuf:"bytes,50,opt,name=load,proto3" json:"load,omitempty"`                          // set by the leader of a data group, once it has measured it
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GroupInfo) Reset() {
 	*x = GroupInfo{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +882,7 @@ func (x *GroupInfo) String() string {
 func (*GroupInfo) ProtoMessage() {}
 
 func (x *GroupInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +895,7 @@ func (x *GroupInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupInfo.ProtoReflect.Descriptor instead.
 func (*GroupInfo) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GroupInfo) GetGroup() uint32 {
@@ -603,6 +1003,13 @@ func (x *GroupInfo) GetLastTerm() uint64 {
 	return 0
 }
 
+func (x *GroupInfo) GetLoad() *LoadReport {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
 // Placed says that the data groups at a catalog revision take some nodes into account.
 type Placed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -614,7 +1021,7 @@ type Placed struct {
 
 func (x *Placed) Reset() {
 	*x = Placed{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +1033,7 @@ func (x *Placed) String() string {
 func (*Placed) ProtoMessage() {}
 
 func (x *Placed) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +1046,7 @@ func (x *Placed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placed.ProtoReflect.Descriptor instead.
 func (*Placed) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Placed) GetRevision() uint64 {
@@ -667,7 +1074,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +1086,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +1099,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -720,7 +1127,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +1139,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +1152,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HeartbeatReply) GetInfo() *Info {
@@ -774,7 +1181,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +1193,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +1206,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *JoinRequest) GetListeners() map[string]string {
@@ -842,7 +1249,7 @@ type Former struct {
 
 func (x *Former) Reset() {
 	*x = Former{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +1261,7 @@ func (x *Former) String() string {
 func (*Former) ProtoMessage() {}
 
 func (x *Former) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +1274,7 @@ func (x *Former) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Former.ProtoReflect.Descriptor instead.
 func (*Former) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Former) GetRaft() string {
@@ -907,7 +1314,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1326,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[9]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1339,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -992,7 +1399,7 @@ type Operation struct {
 	Node          []byte                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`    // node ID
 	Target        uint32                 `protobuf:"varint,4,opt,name=target,proto3" json:"target,omitempty"`
 	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                                                                                 // REMOVE and DRAIN: skip the check that the node is not needed
-	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                   // REMOVE: cancel the removal; DRAIN: clear the mark
+	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                   // REMOVE: cancel the removal; DRAIN: clear the mark; PAUSE: resume
 	Again         bool                   `protobuf:"varint,7,opt,name=again,proto3" json:"again,omitempty"`                                                                                 // a retry: an earlier attempt may have succeeded
 	Settings      map[string]string      `protobuf:"bytes,20,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // CONFIGURE: new values by name
 	Epoch         uint32                 `protobuf:"varint,21,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                                                // RECOVER: the new epoch
@@ -1003,7 +1410,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1015,7 +1422,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[10]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1028,7 +1435,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{10}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Operation) GetKind() Operation_Kind {
@@ -1115,7 +1522,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1534,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[11]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1547,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{11}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Outcome) GetError() *kernelpb.Error {
@@ -1197,7 +1604,7 @@ type SegmentRequest struct {
 
 func (x *SegmentRequest) Reset() {
 	*x = SegmentRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1616,7 @@ func (x *SegmentRequest) String() string {
 func (*SegmentRequest) ProtoMessage() {}
 
 func (x *SegmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1629,7 @@ func (x *SegmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentRequest.ProtoReflect.Descriptor instead.
 func (*SegmentRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SegmentRequest) GetGroup() uint32 {
@@ -1262,7 +1669,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[13]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1681,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[13]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1694,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{13}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupRequest) GetGroup() uint32 {
@@ -1307,7 +1714,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[14]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1319,7 +1726,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[14]
+	mi := &file_metasvc_cluster_clusterpb_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1332,7 +1739,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{14}
+	return file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Chunk) GetData() []byte {
@@ -1346,12 +1753,23 @@ var File_metasvc_cluster_clusterpb_cluster_proto protoreflect.FileDescriptor
 
 const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
-	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"\"\n" +
+	"'metasvc/cluster/clusterpb/cluster.proto\x12\x0ftrivium.cluster\x1a\x1ckernel/kernelpb/kernel.proto\"$\n" +
+	"\fUnitsRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\"7\n" +
+	"\bUnitList\x12+\n" +
+	"\x05units\x18\x01 \x03(\v2\x15.trivium.cluster.UnitR\x05units\"r\n" +
+	"\x04Unit\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x14\n" +
+	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\fR\x06tenant\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x05R\x05index\x12\x12\n" +
+	"\x04load\x18\x05 \x03(\x01R\x04load\"\"\n" +
 	"\fProbeRequest\x12\x12\n" +
 	"\x04raft\x18\x01 \x01(\tR\x04raft\"$\n" +
 	"\n" +
 	"ProbeReply\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xda\t\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\x9a\n" +
+	"\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\tR\x04raft\x12 \n" +
@@ -1383,7 +1801,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\bcompared\x18  \x03(\v2#.trivium.cluster.Info.ComparedEntryR\bcompared\x12\x1c\n" +
 	"\theartbeat\x18! \x01(\x03R\theartbeat\x129\n" +
 	"\x06epochs\x18\" \x03(\v2!.trivium.cluster.Info.EpochsEntryR\x06epochs\x12!\n" +
-	"\fvolatile_low\x18\x13 \x01(\bR\vvolatileLow\x1a<\n" +
+	"\fvolatile_low\x18\x13 \x01(\bR\vvolatileLow\x12>\n" +
+	"\vrebalancing\x182 \x01(\v2\x1c.trivium.cluster.RebalancingR\vrebalancing\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -1395,7 +1814,26 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x94\x03\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x80\x01\n" +
+	"\vRebalancing\x12\x16\n" +
+	"\x06active\x18\x01 \x01(\bR\x06active\x12\x18\n" +
+	"\awaiting\x18\x02 \x01(\tR\awaiting\x12)\n" +
+	"\x04step\x18\x03 \x01(\v2\x15.trivium.cluster.StepR\x04step\x12\x14\n" +
+	"\x05steps\x18\x04 \x01(\rR\x05steps\"\x9d\x01\n" +
+	"\x04Step\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\rR\x05group\x12\x1b\n" +
+	"\tnew_group\x18\x03 \x01(\rR\bnewGroup\x12\x12\n" +
+	"\x04from\x18\x04 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x05 \x01(\tR\x02to\x12\x16\n" +
+	"\x06leader\x18\x06 \x01(\tR\x06leader\x12\x12\n" +
+	"\x04load\x18\a \x03(\x01R\x04load\"[\n" +
+	"\n" +
+	"LoadReport\x12\x16\n" +
+	"\x06values\x18\x01 \x03(\x01R\x06values\x12\x1d\n" +
+	"\n" +
+	"last_group\x18\x02 \x01(\rR\tlastGroup\x12\x16\n" +
+	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\xc5\x03\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x12\n" +
@@ -1412,7 +1850,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06behind\x18\f \x03(\tR\x06behind\x12#\n" +
 	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\x12\x14\n" +
 	"\x05epoch\x18\x14 \x01(\rR\x05epoch\x12\x1b\n" +
-	"\tlast_term\x18\x15 \x01(\x04R\blastTerm\":\n" +
+	"\tlast_term\x18\x15 \x01(\x04R\blastTerm\x12/\n" +
+	"\x04load\x182 \x01(\v2\x1b.trivium.cluster.LoadReportR\x04load\":\n" +
 	"\x06Placed\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"5\n" +
@@ -1442,7 +1881,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
 	"met_member\x18\x05 \x01(\bR\tmetMember\x12\x1c\n" +
 	"\theartbeat\x18\x06 \x01(\x03R\theartbeat\x12'\n" +
-	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\x8f\x04\n" +
+	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\x9a\x04\n" +
 	"\tOperation\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.trivium.cluster.Operation.KindR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x12\n" +
@@ -1457,7 +1896,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"acceptLoss\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x90\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9b\x01\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -1470,7 +1909,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\aRELEASE\x10\a\x12\f\n" +
 	"\bFINALIZE\x10\b\x12\r\n" +
 	"\tCONFIGURE\x10\x14\x12\v\n" +
-	"\aRECOVER\x10\x15\"\x9e\x01\n" +
+	"\aRECOVER\x10\x15\x12\t\n" +
+	"\x05PAUSE\x10\x1e\"\x9e\x01\n" +
 	"\aOutcome\x12+\n" +
 	"\x05error\x18\x01 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
@@ -1492,10 +1932,11 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04Join\x12\x1c.trivium.cluster.JoinRequest\x1a\x1a.trivium.cluster.JoinReply\x12?\n" +
 	"\aOperate\x12\x1a.trivium.cluster.Operation\x1a\x18.trivium.cluster.Outcome\x12D\n" +
 	"\aSegment\x12\x1f.trivium.cluster.SegmentRequest\x1a\x16.trivium.cluster.Chunk0\x01\x12B\n" +
-	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x012\x83\x01\n" +
+	"\x06Backup\x12\x1e.trivium.cluster.BackupRequest\x1a\x16.trivium.cluster.Chunk0\x012\xc6\x01\n" +
 	"\x04Peer\x12C\n" +
 	"\x05Probe\x12\x1d.trivium.cluster.ProbeRequest\x1a\x1b.trivium.cluster.ProbeReply\x126\n" +
-	"\x06Status\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.cluster.InfoB9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
+	"\x06Status\x12\x15.trivium.kernel.Empty\x1a\x15.trivium.cluster.Info\x12A\n" +
+	"\x05Units\x12\x1d.trivium.cluster.UnitsRequest\x1a\x19.trivium.cluster.UnitListB9Z7github.com/trivium-mq/trivium/metasvc/cluster/clusterpbb\x06proto3"
 
 var (
 	file_metasvc_cluster_clusterpb_cluster_proto_rawDescOnce sync.Once
@@ -1510,68 +1951,80 @@ func file_metasvc_cluster_clusterpb_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_metasvc_cluster_clusterpb_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_metasvc_cluster_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_metasvc_cluster_clusterpb_cluster_proto_goTypes = []any{
 	(Operation_Kind)(0),    // 0: trivium.cluster.Operation.Kind
-	(*ProbeRequest)(nil),   // 1: trivium.cluster.ProbeRequest
-	(*ProbeReply)(nil),     // 2: trivium.cluster.ProbeReply
-	(*Info)(nil),           // 3: trivium.cluster.Info
-	(*GroupInfo)(nil),      // 4: trivium.cluster.GroupInfo
-	(*Placed)(nil),         // 5: trivium.cluster.Placed
-	(*Refusal)(nil),        // 6: trivium.cluster.Refusal
-	(*HeartbeatReply)(nil), // 7: trivium.cluster.HeartbeatReply
-	(*JoinRequest)(nil),    // 8: trivium.cluster.JoinRequest
-	(*Former)(nil),         // 9: trivium.cluster.Former
-	(*JoinReply)(nil),      // 10: trivium.cluster.JoinReply
-	(*Operation)(nil),      // 11: trivium.cluster.Operation
-	(*Outcome)(nil),        // 12: trivium.cluster.Outcome
-	(*SegmentRequest)(nil), // 13: trivium.cluster.SegmentRequest
-	(*BackupRequest)(nil),  // 14: trivium.cluster.BackupRequest
-	(*Chunk)(nil),          // 15: trivium.cluster.Chunk
-	nil,                    // 16: trivium.cluster.Info.ListenersEntry
-	nil,                    // 17: trivium.cluster.Info.ConfiguredEntry
-	nil,                    // 18: trivium.cluster.Info.ComparedEntry
-	nil,                    // 19: trivium.cluster.Info.EpochsEntry
-	nil,                    // 20: trivium.cluster.JoinRequest.ListenersEntry
-	nil,                    // 21: trivium.cluster.Operation.SettingsEntry
-	(*kernelpb.Error)(nil), // 22: trivium.kernel.Error
-	(*kernelpb.Empty)(nil), // 23: trivium.kernel.Empty
+	(*UnitsRequest)(nil),   // 1: trivium.cluster.UnitsRequest
+	(*UnitList)(nil),       // 2: trivium.cluster.UnitList
+	(*Unit)(nil),           // 3: trivium.cluster.Unit
+	(*ProbeRequest)(nil),   // 4: trivium.cluster.ProbeRequest
+	(*ProbeReply)(nil),     // 5: trivium.cluster.ProbeReply
+	(*Info)(nil),           // 6: trivium.cluster.Info
+	(*Rebalancing)(nil),    // 7: trivium.cluster.Rebalancing
+	(*Step)(nil),           // 8: trivium.cluster.Step
+	(*LoadReport)(nil),     // 9: trivium.cluster.LoadReport
+	(*GroupInfo)(nil),      // 10: trivium.cluster.GroupInfo
+	(*Placed)(nil),         // 11: trivium.cluster.Placed
+	(*Refusal)(nil),        // 12: trivium.cluster.Refusal
+	(*HeartbeatReply)(nil), // 13: trivium.cluster.HeartbeatReply
+	(*JoinRequest)(nil),    // 14: trivium.cluster.JoinRequest
+	(*Former)(nil),         // 15: trivium.cluster.Former
+	(*JoinReply)(nil),      // 16: trivium.cluster.JoinReply
+	(*Operation)(nil),      // 17: trivium.cluster.Operation
+	(*Outcome)(nil),        // 18: trivium.cluster.Outcome
+	(*SegmentRequest)(nil), // 19: trivium.cluster.SegmentRequest
+	(*BackupRequest)(nil),  // 20: trivium.cluster.BackupRequest
+	(*Chunk)(nil),          // 21: trivium.cluster.Chunk
+	nil,                    // 22: trivium.cluster.Info.ListenersEntry
+	nil,                    // 23: trivium.cluster.Info.ConfiguredEntry
+	nil,                    // 24: trivium.cluster.Info.ComparedEntry
+	nil,                    // 25: trivium.cluster.Info.EpochsEntry
+	nil,                    // 26: trivium.cluster.JoinRequest.ListenersEntry
+	nil,                    // 27: trivium.cluster.Operation.SettingsEntry
+	(*kernelpb.Error)(nil), // 28: trivium.kernel.Error
+	(*kernelpb.Empty)(nil), // 29: trivium.kernel.Empty
 }
 var file_metasvc_cluster_clusterpb_cluster_proto_depIdxs = []int32{
-	16, // 0: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
-	4,  // 1: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
-	4,  // 2: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
-	5,  // 3: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
-	17, // 4: trivium.cluster.Info.configured:type_name -> trivium.cluster.Info.ConfiguredEntry
-	18, // 5: trivium.cluster.Info.compared:type_name -> trivium.cluster.Info.ComparedEntry
-	19, // 6: trivium.cluster.Info.epochs:type_name -> trivium.cluster.Info.EpochsEntry
-	3,  // 7: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
-	6,  // 8: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
-	20, // 9: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
-	9,  // 10: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
-	6,  // 11: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
-	0,  // 12: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
-	21, // 13: trivium.cluster.Operation.settings:type_name -> trivium.cluster.Operation.SettingsEntry
-	22, // 14: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
-	3,  // 15: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
-	8,  // 16: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
-	11, // 17: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
-	13, // 18: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
-	14, // 19: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
-	1,  // 20: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
-	23, // 21: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
-	7,  // 22: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
-	10, // 23: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
-	12, // 24: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
-	15, // 25: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
-	15, // 26: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
-	2,  // 27: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
-	3,  // 28: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
-	22, // [22:29] is the sub-list for method output_type
-	15, // [15:22] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	3,  // 0: trivium.cluster.UnitList.units:type_name -> trivium.cluster.Unit
+	22, // 1: trivium.cluster.Info.listeners:type_name -> trivium.cluster.Info.ListenersEntry
+	10, // 2: trivium.cluster.Info.groups:type_name -> trivium.cluster.GroupInfo
+	10, // 3: trivium.cluster.Info.dropped:type_name -> trivium.cluster.GroupInfo
+	11, // 4: trivium.cluster.Info.placed:type_name -> trivium.cluster.Placed
+	23, // 5: trivium.cluster.Info.configured:type_name -> trivium.cluster.Info.ConfiguredEntry
+	24, // 6: trivium.cluster.Info.compared:type_name -> trivium.cluster.Info.ComparedEntry
+	25, // 7: trivium.cluster.Info.epochs:type_name -> trivium.cluster.Info.EpochsEntry
+	7,  // 8: trivium.cluster.Info.rebalancing:type_name -> trivium.cluster.Rebalancing
+	8,  // 9: trivium.cluster.Rebalancing.step:type_name -> trivium.cluster.Step
+	9,  // 10: trivium.cluster.GroupInfo.load:type_name -> trivium.cluster.LoadReport
+	6,  // 11: trivium.cluster.HeartbeatReply.info:type_name -> trivium.cluster.Info
+	12, // 12: trivium.cluster.HeartbeatReply.refused:type_name -> trivium.cluster.Refusal
+	26, // 13: trivium.cluster.JoinRequest.listeners:type_name -> trivium.cluster.JoinRequest.ListenersEntry
+	15, // 14: trivium.cluster.JoinRequest.former:type_name -> trivium.cluster.Former
+	12, // 15: trivium.cluster.JoinReply.refused:type_name -> trivium.cluster.Refusal
+	0,  // 16: trivium.cluster.Operation.kind:type_name -> trivium.cluster.Operation.Kind
+	27, // 17: trivium.cluster.Operation.settings:type_name -> trivium.cluster.Operation.SettingsEntry
+	28, // 18: trivium.cluster.Outcome.error:type_name -> trivium.kernel.Error
+	6,  // 19: trivium.cluster.Node.Heartbeat:input_type -> trivium.cluster.Info
+	14, // 20: trivium.cluster.Node.Join:input_type -> trivium.cluster.JoinRequest
+	17, // 21: trivium.cluster.Node.Operate:input_type -> trivium.cluster.Operation
+	19, // 22: trivium.cluster.Node.Segment:input_type -> trivium.cluster.SegmentRequest
+	20, // 23: trivium.cluster.Node.Backup:input_type -> trivium.cluster.BackupRequest
+	4,  // 24: trivium.cluster.Peer.Probe:input_type -> trivium.cluster.ProbeRequest
+	29, // 25: trivium.cluster.Peer.Status:input_type -> trivium.kernel.Empty
+	1,  // 26: trivium.cluster.Peer.Units:input_type -> trivium.cluster.UnitsRequest
+	13, // 27: trivium.cluster.Node.Heartbeat:output_type -> trivium.cluster.HeartbeatReply
+	16, // 28: trivium.cluster.Node.Join:output_type -> trivium.cluster.JoinReply
+	18, // 29: trivium.cluster.Node.Operate:output_type -> trivium.cluster.Outcome
+	21, // 30: trivium.cluster.Node.Segment:output_type -> trivium.cluster.Chunk
+	21, // 31: trivium.cluster.Node.Backup:output_type -> trivium.cluster.Chunk
+	5,  // 32: trivium.cluster.Peer.Probe:output_type -> trivium.cluster.ProbeReply
+	6,  // 33: trivium.cluster.Peer.Status:output_type -> trivium.cluster.Info
+	2,  // 34: trivium.cluster.Peer.Units:output_type -> trivium.cluster.UnitList
+	27, // [27:35] is the sub-list for method output_type
+	19, // [19:27] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_cluster_clusterpb_cluster_proto_init() }
@@ -1585,7 +2038,7 @@ func file_metasvc_cluster_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc), len(file_metasvc_cluster_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -297,6 +297,7 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 const (
 	Peer_Probe_FullMethodName  = "/trivium.cluster.Peer/Probe"
 	Peer_Status_FullMethodName = "/trivium.cluster.Peer/Status"
+	Peer_Units_FullMethodName  = "/trivium.cluster.Peer/Units"
 )
 
 // PeerClient is the client API for Peer service.
@@ -309,6 +310,8 @@ type PeerClient interface {
 	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error)
 	// Status returns the node's status. Unlike a heartbeat, it is no evidence of a direct link.
 	Status(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*Info, error)
+	// Units lists the parts that can be split off a data group that the node leads.
+	Units(ctx context.Context, in *UnitsRequest, opts ...grpc.CallOption) (*UnitList, error)
 }
 
 type peerClient struct {
@@ -339,6 +342,16 @@ func (c *peerClient) Status(ctx context.Context, in *kernelpb.Empty, opts ...grp
 	return out, nil
 }
 
+func (c *peerClient) Units(ctx context.Context, in *UnitsRequest, opts ...grpc.CallOption) (*UnitList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UnitList)
+	err := c.cc.Invoke(ctx, Peer_Units_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PeerServer is the server API for Peer service.
 // All implementations should embed UnimplementedPeerServer
 // for forward compatibility.
@@ -349,6 +362,8 @@ type PeerServer interface {
 	Probe(context.Context, *ProbeRequest) (*ProbeReply, error)
 	// Status returns the node's status. Unlike a heartbeat, it is no evidence of a direct link.
 	Status(context.Context, *kernelpb.Empty) (*Info, error)
+	// Units lists the parts that can be split off a data group that the node leads.
+	Units(context.Context, *UnitsRequest) (*UnitList, error)
 }
 
 // UnimplementedPeerServer should be embedded to have
@@ -363,6 +378,9 @@ func (UnimplementedPeerServer) Probe(context.Context, *ProbeRequest) (*ProbeRepl
 }
 func (UnimplementedPeerServer) Status(context.Context, *kernelpb.Empty) (*Info, error) {
 	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
+}
+func (UnimplementedPeerServer) Units(context.Context, *UnitsRequest) (*UnitList, error) {
+	return nil, status.Error(codes.Unimplemented, "method Units not implemented")
 }
 func (UnimplementedPeerServer) testEmbeddedByValue() {}
 
@@ -420,6 +438,24 @@ func _Peer_Status_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Peer_Units_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UnitsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PeerServer).Units(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Peer_Units_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PeerServer).Units(ctx, req.(*UnitsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Peer_ServiceDesc is the grpc.ServiceDesc for Peer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -434,6 +470,10 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Status",
 			Handler:    _Peer_Status_Handler,
+		},
+		{
+			MethodName: "Units",
+			Handler:    _Peer_Units_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

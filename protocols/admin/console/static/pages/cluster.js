@@ -3,10 +3,12 @@ import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { bytes, duration } from "../format.js";
+import { Balance } from "./balance.js";
 import { Backups } from "./backups.js";
 import { TieredStorage } from "./tiered-storage.js";
 
 const groupName = (id) => (id === 0 ? "catalog" : id);
+const purpose = (group) => (group.data_group === 0 ? "catalog" : group.dedicated ? "dedicated" : "messages");
 const stateTones = { leader: "good", follower: "accent", learner: "neutral", unreachable: "bad", refused: "bad" };
 
 /** The nodes' resources. A node that does not answer has no measurements. */
@@ -117,7 +119,7 @@ function Members({ cluster }) {
     return html`<${Badge} tone=${name === group.leader ? "good" : "neutral"}>${name}<//>`;
   };
   const groups = [
-    { title: "Data group", cell: (g) => html`${g.data_group} <${Muted}>(${g.data_group === 0 ? "catalog" : "messages"})<//>` },
+    { title: "Data group", cell: (g) => html`${g.data_group} <${Muted}>(${purpose(g)})<//>` },
     { title: "Leader", cell: (g) => g.leader || html`<${Badge} tone="bad">none<//>` },
     { title: "Quorum", cell: (g) => (g.quorum ? "Yes" : html`<${Badge} tone="bad">no<//>`) },
     { title: "Replicas", cell: (g) => html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>` },
@@ -126,6 +128,7 @@ function Members({ cluster }) {
   ];
   return html`
     <${Card} title="Members" note="As seen by node ${cluster.node}."><${Table} columns=${nodes} rows=${cluster.nodes} /><//>
+    <${Balance} cluster=${cluster} />
     <${Progress} nodes=${cluster.nodes} />
     <${Card} title="Raft groups"><${Table} columns=${groups} rows=${cluster.groups} /><//>`;
 }

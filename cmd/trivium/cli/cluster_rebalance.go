@@ -1,0 +1,193 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// rebalanceInfo is the state of balancing in a clusterInfo.
+type rebalanceInfo struct {
+	Paused, Active bool
+	Waiting        string
+	Step           *stepInfo
+	Steps          int
+}
+
+// stepInfo is one change by which the cluster is balanced.
+type stepInfo struct {
+	Kind             kernel.RebalanceKind
+	Group            uint32 `json:"data_group"`
+	NewGroup         uint32 `json:"new_data_group"`
+	From, To, Leader string
+	Load             loadInfo
+}
+
+// loadInfo is the load of a data group, or of those that a node leads.
+type loadInfo struct {
+	Queues, Partitions, Sessions, Bytes int64
+	MessageRate                         int64 `json:"message_rate"`
+}
+
+// String describes the load.
+func (l loadInfo) String() string {
+	return fmt.Sprintf("%d queues, %d partitions, %d sessions, %.1f MiB, %d messages/s", l.Queues, l.Partitions, l.Sessions, float64(l.Bytes)/(1<<20), l.MessageRate)
+}
+
+// String describes the step.
+func (s *stepInfo) String() string {
+	switch s.Kind {
+	case kernel.RebalanceSplit:
+		return fmt.Sprintf("split data group %d off data group %d (%v)", s.NewGroup, s.Group, s.Load)
+	case kernel.RebalanceDelete:
+		return fmt.Sprintf("delete the empty data group %d", s.Group)
+	}
+	text := fmt.Sprintf("move the %s of data group %d from node %s to node %s", cell(string(s.Kind)), s.Group, cell(s.From), cell(s.To))
+	if s.Kind == kernel.RebalanceReplica && s.Leader != "" {
+		text += fmt.Sprintf(", and let node %s lead", cell(s.Leader))
+	}
+	return fmt.Sprintf("%s (%v)", text, s.Load)
+}
+
+// progress describes the state in up to two lines. It returns none for a cluster at rest.
+func (r *rebalanceInfo) progress() (lines []string) {
+	if r.Paused {
+		lines = append(lines, "balancing is paused")
+	}
+	switch {
+	case r.Step != nil:
+		lines = append(lines, fmt.Sprintf("balancing, step %d: %v", r.Steps, r.Step))
+	case r.Active && r.Waiting != "":
+		lines = append(lines, "balancing waits: "+cell(r.Waiting))
+	}
+	return lines
+}
+
+func (a *app) clusterRebalance() *cobra.Command {
+	var wait, dryRun, pause, resume bool
+	cmd := a.verb("rebalance", "Balance the load of the nodes, show the plan, or pause balancing", 0, 0, func(c *client, _ []string) error {
+		const at = "cluster/rebalance/pause"
+		start := time.Now()
+		switch {
+		case dryRun && (pause || resume || wait) || pause && (resume || wait) || resume && wait:
+			return usage("give only one of --dry-run, --pause, --resume and --wait")
+		case dryRun:
+			return a.printPlan(c)
+		case pause:
+			if err := c.put(at, nil); err != nil {
+				return err
+			}
+			return a.report(start, map[string]any{"paused": true}, "balancing is paused")
+		case resume:
+			if err := c.remove(at); err != nil {
+				return err
+			}
+			return a.report(start, map[string]any{"paused": false}, "balancing is resumed")
+		}
+		return a.rebalance(c, wait)
+	})
+	cmd.Long = "Undo `trivium cluster move`, and balance the nodes now if their load is uneven. The cluster does\n" +
+		"that by itself when nodes are added or removed, and when an imbalance lasts. It moves\n" +
+		"one data group at a time. Repairs and removals go on while balancing is paused."
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until every Raft group has a leader and the cluster has come to rest")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the steps and change nothing")
+	cmd.Flags().BoolVar(&pause, "pause", false, "start no more steps until --resume")
+	cmd.Flags().BoolVar(&resume, "resume", false, "undo --pause")
+	return cmd
+}
+
+func (a *app) rebalance(c *client, wait bool) error {
+	start := time.Now()
+	var s clusterInfo
+	if err := c.do(http.MethodPost, "cluster/rebalance", nil, &s, nil); err != nil {
+		return err
+	}
+	if wait {
+		if err := awaitRest(c, &s); err != nil {
+			return err
+		}
+	}
+	leaders, text := map[uint32]string{}, []string{}
+	for _, g := range s.Groups {
+		leaders[g.Group], text = g.Leader, append(text, fmt.Sprintf("%d=%s", g.Group, cell(g.Leader)))
+	}
+	lines := append(s.Rebalance.progress(), "leaders by data group: "+strings.Join(text, " "))
+	return a.report(start, map[string]any{"leaders": leaders}, "%s", strings.Join(lines, "\n"))
+}
+
+// awaitRest polls the status into s until all groups have leaders and balancing has ended, is paused, or
+// waits for a drained node. It gives up after moveTimeout without a step in progress.
+func awaitRest(c *client, s *clusterInfo) error {
+	late := errors.New("late")
+	for {
+		err := await(c, late, func(now *clusterInfo) bool {
+			*s = *now
+			r := &s.Rebalance
+			return s.led("") == 0 && (!r.Active || r.Step == nil && (r.Paused || s.drained()))
+		})
+		switch {
+		case err != late:
+			return err
+		case s.led("") > 0:
+			return fmt.Errorf("a Raft group has no leader after %v", moveTimeout)
+		case s.Rebalance.Step == nil && s.Rebalance.Waiting != "":
+			return fmt.Errorf("balancing still waits after %v: %s", moveTimeout, cell(s.Rebalance.Waiting))
+		}
+	}
+}
+
+// drained reports whether a node is drained.
+func (s *clusterInfo) drained() bool {
+	for _, n := range s.Nodes {
+		if n.Draining {
+			return true
+		}
+	}
+	return false
+}
+
+func (a *app) printPlan(c *client) error {
+	var raw json.RawMessage
+	if err := c.get("cluster/rebalance/plan", &raw); err != nil {
+		return err
+	}
+	if a.format != "table" {
+		return a.printOne(raw)
+	}
+	var plan struct{ Steps []*stepInfo }
+	if err := json.Unmarshal(raw, &plan); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
+	}
+	if len(plan.Steps) == 0 {
+		fmt.Fprintln(a.out, "no change would balance the cluster better")
+	}
+	for i, s := range plan.Steps {
+		fmt.Fprintf(a.out, "%d. %v\n", i+1, s)
+	}
+	return nil
+}
+
+// printLoads prints what each node leads and stores.
+func (a *app) printLoads(nodes []nodeInfo) error {
+	var rows rawList
+	for _, n := range nodes {
+		l := n.Load
+		row, err := json.Marshal(map[string]any{
+			"node": n.Name, "queues": l.Queues, "partitions": l.Partitions, "sessions": l.Sessions, "rate": l.MessageRate,
+			"led": l.Bytes >> 20, "stored": n.StoredBytes >> 20,
+		})
+		if err != nil {
+			return fmt.Errorf("print: %w", err)
+		}
+		rows = append(rows, row)
+	}
+	return a.print(rows, []column{{"node", "node"}, {"queues", "queues"}, {"partitions", "partitions"}, {"sessions", "sessions"},
+		{"messages/s", "rate"}, {"led mib", "led"}, {"stored mib", "stored"}})
+}

@@ -1,0 +1,175 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/placement"
+)
+
+// unitsTime is the timeout for listing the units of a data group.
+const unitsTime = 10 * time.Second
+
+// LoadReport is what the leader of a data group sends about it in its heartbeats.
+type LoadReport struct {
+	Load kernel.Load // without queues and partitions, which the catalog counts
+	// LastGroup is catalog.State.LastDataGroup at the time of the measurement. A report from before a
+	// split therefore shows as outdated.
+	LastGroup uint32
+	Vacant    bool // the group has stored nothing for some time
+}
+
+// Meter measures the data groups that this node leads. It must be safe for concurrent use.
+type Meter interface {
+	// Report returns the last measurement of a group, or nil. It must not block.
+	Report(group uint32) *LoadReport
+	// Units returns the parts that can be split off a group.
+	Units(group uint32) []placement.Unit
+}
+
+// SetMeter sets the source of this node's loads. Without one, the groups that it leads stop all
+// balancing unless they have no topics.
+func (mgr *Manager) SetMeter(m Meter) { mgr.meter.Store(&m) }
+
+// SendLoads sends this node's status to the other members without waiting for the next heartbeat.
+func (mgr *Manager) SendLoads() {
+	mgr.triggerHeartbeat()
+	mgr.wakeReconciler()
+}
+
+// Loads returns the last reported loads of the data groups, without queues and partitions. It does not
+// block, and the caller must not modify the map.
+func (mgr *Manager) Loads() map[uint32]kernel.Load {
+	if loads := mgr.loads.Load(); loads != nil {
+		return *loads
+	}
+	return nil
+}
+
+// observeLoads updates the result of Loads. A group keeps its load while it has no leader.
+func (mgr *Manager) observeLoads(v *view) {
+	before, loads := mgr.Loads(), map[uint32]kernel.Load{}
+	for _, d := range v.dataGroups() {
+		loads[d.ID] = before[d.ID]
+	}
+	for _, info := range v.infos {
+		for _, g := range info.Groups {
+			if _, exists := loads[g.Group]; exists && g.Load != nil {
+				loads[g.Group] = decodeLoad(g.Load.Values)
+			}
+		}
+	}
+	mgr.loads.Store(&loads)
+}
+
+// loadReport returns the report of a group that this node leads, or nil.
+func (mgr *Manager) loadReport(group uint32) *clusterpb.LoadReport {
+	meter := mgr.meter.Load()
+	if meter == nil {
+		return nil
+	}
+	r := (*meter).Report(group)
+	if r == nil {
+		return nil
+	}
+	return &clusterpb.LoadReport{Values: r.Load[:], LastGroup: r.LastGroup, Vacant: r.Vacant}
+}
+
+func decodeLoad(values []float64) (l kernel.Load) {
+	copy(l[:], values)
+	return l
+}
+
+// measure sets the loads of the planner's groups.
+func (mgr *Manager) measure(v *view, p *placement.Planner) {
+	loads, last := mgr.Loads(), v.state.LastDataGroup()
+	byID := map[uint32]*placement.Group{}
+	for _, g := range p.Groups {
+		if g.Deleted() {
+			continue
+		}
+		byID[g.ID] = g
+		status, _ := v.group(g.ID)
+		report, load := status.GetLoad(), loads[g.ID]
+		if report != nil {
+			load = decodeLoad(report.Values)
+		}
+		g.Load = v.state.WithCounts(g.ID, load)
+		g.Unmeasured = report.GetLastGroup() != last && (g.Load != kernel.Load{} || v.state.HasTopics(g.ID))
+		g.Unused = report.GetVacant()
+		g.Spread = map[kernel.TopicID]int{}
+	}
+	v.state.SpreadTopics(func(t *kernel.Topic) {
+		for _, id := range t.Spread {
+			if g := byID[id]; g != nil {
+				g.Spread[t.ID]++
+			}
+		}
+	})
+}
+
+// units asks the leader of a data group for its units.
+func (mgr *Manager) units(ctx context.Context, group uint32) ([]placement.Unit, error) {
+	ctx, cancel := context.WithTimeout(ctx, unitsTime)
+	defer cancel()
+	leader, err := mgr.awaitLeader(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	if leader == mgr.Self().Raft {
+		return mgr.localUnits(group), nil
+	}
+	client, err := mgr.peerClient(ctx, leader)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := client.Units(ctx, &clusterpb.UnitsRequest{Group: group})
+	var units []placement.Unit
+	for _, u := range reply.GetUnits() {
+		units = append(units, placement.Unit{Kind: placement.UnitKind(u.Kind), Topic: kernelpb.TopicID(u.Topic), Tenant: string(u.Tenant), Index: u.Index, Load: decodeLoad(u.Load)})
+	}
+	return units, err
+}
+
+func (mgr *Manager) localUnits(group uint32) []placement.Unit {
+	if meter := mgr.meter.Load(); meter != nil {
+		return (*meter).Units(group)
+	}
+	return nil
+}
+
+// Units implements clusterpb.PeerServer.
+func (s peerService) Units(ctx context.Context, req *clusterpb.UnitsRequest) (*clusterpb.UnitList, error) {
+	if _, err := s.node.memberCaller(ctx); err != nil {
+		return nil, err
+	}
+	units, out := s.node.localUnits(req.Group), new(clusterpb.UnitList)
+	for i := range units {
+		u := &units[i]
+		out.Units = append(out.Units, &clusterpb.Unit{Kind: uint32(u.Kind), Topic: u.Topic[:], Tenant: []byte(u.Tenant), Index: u.Index, Load: u.Load[:]})
+	}
+	return out, nil
+}
+
+// describeLoads adds the loads to a status.
+func (mgr *Manager) describeLoads(v *view, s *kernel.ClusterStatus) {
+	loads, byName := mgr.Loads(), map[string]*kernel.ClusterNode{}
+	for i := range s.Nodes {
+		byName[s.Nodes[i].Name] = &s.Nodes[i]
+	}
+	for i := range s.Groups {
+		g := &s.Groups[i]
+		g.Load = v.state.WithCounts(g.Group, loads[g.Group])
+		if n := byName[g.Leader]; n != nil {
+			n.Led = n.Led.Plus(g.Load)
+		}
+		for _, name := range g.Voters {
+			if n := byName[name]; n != nil {
+				n.Stored = n.Stored.Plus(placement.Stored(g.Load))
+			}
+		}
+	}
+}

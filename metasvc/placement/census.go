@@ -1,0 +1,279 @@
+package placement
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+const (
+	// tolerance is the fraction by which a node's load may exceed the mean without an excess.
+	tolerance = 0.1
+	// negligible covers the rounding errors in a difference of excesses.
+	negligible = 1e-9
+)
+
+// floors holds the differences between a node and the mean that never count, however low the mean is.
+var floors = kernel.Load{
+	kernel.LoadQueues: 1, kernel.LoadPartitions: 1, kernel.LoadSessions: 25,
+	kernel.LoadBytes: 4 << 20, kernel.LoadMessageRate: 100, kernel.LoadByteRate: 256 << 10,
+}
+
+// lightBytes and lightSessions limit the groups that are moved without a throttle.
+const (
+	lightBytes    = 8 << 20
+	lightSessions = 10_000
+)
+
+func (g *Group) light() bool {
+	return g.Load[kernel.LoadBytes] < lightBytes && g.Load[kernel.LoadSessions] < lightSessions
+}
+
+// Stored returns the part of a group's load that every replica bears.
+func Stored(l kernel.Load) kernel.Load {
+	return kernel.Load{kernel.LoadBytes: l[kernel.LoadBytes], kernel.LoadByteRate: l[kernel.LoadByteRate]}
+}
+
+// member is a node with the sums over the groups that are assigned to it. Pinned groups count only
+// as replicas and in pinned.
+type member struct {
+	Node
+	replicas, leaders, pinned int
+	led, stored               kernel.Load
+	spread                    map[kernel.TopicID]int // led partitions
+	groups                    []*Group               // of which it has a replica, in any order
+}
+
+// sortedGroups returns a copy of groups, by ID.
+func (m *member) sortedGroups() []*Group {
+	return slices.SortedFunc(slices.Values(m.groups), func(a, b *Group) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+// limits turns a node's load into its excess: the sum, over the kinds of load, of the squared
+// part above the limit. Squares make the busiest node count most.
+type limits struct{ mean, limit, scale kernel.Load }
+
+func newLimits(total kernel.Load, nodes int) (l limits) {
+	l.mean = total.Times(1 / float64(max(nodes, 1)))
+	for k, mean := range l.mean {
+		l.limit[k] = mean + max(tolerance*mean, floors[k])
+		l.scale[k] = max(mean, floors[k])
+	}
+	return l
+}
+
+func (l *limits) excess(load kernel.Load) (sum float64) {
+	for k := range load {
+		if over := load[k] - l.limit[k]; over > 0 {
+			sum += square(over / l.scale[k])
+		}
+	}
+	return sum
+}
+
+func square(x float64) float64 { return x * x }
+
+// census is what a Planner derives from its fields.
+type census struct {
+	members     map[string]*member
+	up          []*member // in the order of Planner.Nodes
+	staying     int       // nodes that are not leaving
+	led, stored limits
+	shares      map[kernel.TopicID]int // the partitions of each spread topic per node, rounded up
+}
+
+// takeCensus sums the groups by node. Each exported method starts with it.
+func (p *Planner) takeCensus() {
+	p.census = census{members: map[string]*member{}, shares: map[kernel.TopicID]int{}}
+	serving := 0
+	for _, n := range p.Nodes {
+		m := p.member(n.ID)
+		m.Node = n
+		if n.State == Up {
+			p.up = append(p.up, m)
+		}
+		if n.State <= Down {
+			serving++
+		}
+		if n.State <= Lost {
+			p.staying++
+		}
+	}
+	var led, stored kernel.Load
+	for _, g := range p.Groups {
+		p.count(g, 1)
+		stored = stored.Plus(Stored(g.Load).Times(float64(min(p.Factor, serving))))
+		if g.Pinned {
+			continue
+		}
+		led = led.Plus(g.Load)
+		for topic, n := range g.Spread {
+			p.shares[topic] += n
+		}
+	}
+	p.led, p.stored = newLimits(led, serving), newLimits(stored, serving)
+	for topic, n := range p.shares {
+		p.shares[topic] = int(math.Ceil(float64(n) / float64(max(serving, 1))))
+	}
+}
+
+// member returns a node by its Raft ID. One that is not in Planner.Nodes is Leaving.
+func (c *census) member(raftID string) *member {
+	m := c.members[raftID]
+	if m == nil {
+		m = &member{Node: Node{ID: raftID, State: Leaving}, spread: map[kernel.TopicID]int{}}
+		c.members[raftID] = m
+	}
+	return m
+}
+
+// count adds sign times a group to the sums of its nodes.
+func (c *census) count(g *Group, sign int) {
+	load := g.Load.Times(float64(sign))
+	for i, id := range g.Replicas {
+		m := c.member(id)
+		m.replicas += sign
+		if sign > 0 {
+			m.groups = append(m.groups, g)
+		} else {
+			m.groups = slices.DeleteFunc(m.groups, func(other *Group) bool { return other == g })
+		}
+		m.stored = m.stored.Plus(Stored(load))
+		switch {
+		case i > 0:
+		case g.Pinned:
+			m.pinned += sign
+		default:
+			m.leaders += sign
+			m.led = m.led.Plus(load)
+			for topic, n := range g.Spread {
+				m.spread[topic] += sign * n
+			}
+		}
+	}
+}
+
+// assign gives a group other replicas. It does not modify the old slice.
+func (c *census) assign(g *Group, replicas []string) {
+	c.count(g, -1)
+	g.Replicas = replicas
+	c.count(g, 1)
+}
+
+// spreadExcess is the excess of a node that leads some partitions of one spread topic. It may lead
+// a quarter more than its share.
+func (c *census) spreadExcess(topic kernel.TopicID, partitions int) float64 {
+	share := max(c.shares[topic], 1)
+	return square(float64(max(partitions-share-share/4, 0)) / float64(share))
+}
+
+// ledExcess returns the excess of what a node leads.
+func (c *census) ledExcess(m *member) float64 {
+	sum := c.led.excess(m.led)
+	for topic, n := range m.spread {
+		sum += c.spreadExcess(topic, n)
+	}
+	return sum
+}
+
+// ledChange returns how much a node's excess grows if it leads sign times g more.
+func (c *census) ledChange(m *member, g *Group, sign int) float64 {
+	change := c.led.excess(m.led.Plus(g.Load.Times(float64(sign)))) - c.led.excess(m.led)
+	for topic, n := range g.Spread {
+		change += c.spreadExcess(topic, m.spread[topic]+sign*n) - c.spreadExcess(topic, m.spread[topic])
+	}
+	return change
+}
+
+// storedChange returns how much a node's excess grows if it stores sign times g more.
+func (c *census) storedChange(m *member, g *Group, sign int) float64 {
+	return c.stored.excess(m.stored.Plus(Stored(g.Load).Times(float64(sign)))) - c.stored.excess(m.stored)
+}
+
+// gain returns by how much a move lowers the sum of the excesses of all nodes.
+func (c *census) gain(m move) (gain float64) {
+	g := m.group
+	if from, to := g.Replicas[0], m.replicas[0]; from != to && !g.Pinned {
+		gain -= c.ledChange(c.member(from), g, -1) + c.ledChange(c.member(to), g, 1)
+	}
+	if from, to := m.copies(); to != "" {
+		gain -= c.storedChange(c.member(from), g, -1) + c.storedChange(c.member(to), g, 1)
+	}
+	return gain
+}
+
+// copies returns the node that loses its replica and the one that gets it, or empty strings.
+func (m move) copies() (from, to string) {
+	for i, id := range m.group.Replicas {
+		if !slices.Contains(m.replicas, id) {
+			from = id
+		}
+		if !slices.Contains(m.group.Replicas, m.replicas[i]) {
+			to = m.replicas[i]
+		}
+	}
+	return from, to
+}
+
+// Imbalance says what is uneven enough to start balancing by load. The thresholds are above those at
+// which balancing ends, so that a cluster at rest stays there while its load varies a little.
+type Imbalance struct {
+	// Objects and Traffic are set if a node has much more than the mean of queues, partitions or
+	// sessions, or of bytes or rates.
+	Objects, Traffic bool
+	// Any is set if a node has somewhat more than the mean of anything. It is enough after the
+	// nodes have changed.
+	Any bool
+	// Partitions counts those of spread topics that nodes lead above their limits.
+	Partitions int
+}
+
+// A node starts balancing by load if it exceeds the mean by startTolerance and by startFloors times the floor.
+const (
+	startTolerance = 0.3
+	startFloors    = 4
+)
+
+// Imbalance compares the nodes that are up.
+func (p *Planner) Imbalance() (out Imbalance) {
+	p.takeCensus()
+	compare := func(load, mean kernel.Load) {
+		for k := range load {
+			over := load[k] - mean[k]
+			if over <= startFloors*floors[k] {
+				continue
+			}
+			much := over > startTolerance*mean[k]
+			out.Any = out.Any || over > tolerance*mean[k]
+			out.Objects = out.Objects || much && kernel.LoadKind(k) < kernel.LoadBytes
+			out.Traffic = out.Traffic || much && kernel.LoadKind(k) >= kernel.LoadBytes
+		}
+	}
+	for _, m := range p.up {
+		compare(m.led, p.led.mean)
+		compare(m.stored, p.stored.mean)
+		for topic, n := range m.spread {
+			out.Partitions += max(n-p.shares[topic]-p.shares[topic]/4, 0)
+		}
+	}
+	return out
+}
+
+// Idle reports whether all groups are measured, and their load is too low for any Imbalance.
+func (p *Planner) Idle() bool {
+	var total kernel.Load
+	for _, g := range p.Groups {
+		if g.Unmeasured || len(g.Spread) > 0 {
+			return false
+		}
+		total = total.Plus(g.Load)
+	}
+	for k := range total {
+		if total[k] > startFloors*floors[k] {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,215 @@
+package placement
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+const (
+	// GroupsPerNode limits the groups that splits for load create, because groups never merge and each
+	// costs CPU time. Splits that distribute a spread topic may create twice as many.
+	GroupsPerNode = 4
+	// splitTargets is the number of nodes that are considered for the part that is split off.
+	splitTargets = 3
+)
+
+// UnitKind is the kind of a Unit.
+type UnitKind uint8
+
+// The kinds of unit.
+const (
+	WholeTopic UnitKind = iota
+	Partition           // of a spread topic
+	Slot                // of a tenant's MQTT sessions
+)
+
+// Unit is the smallest part that can leave a data group.
+type Unit struct {
+	Kind   UnitKind
+	Topic  kernel.TopicID // unless it is a Slot
+	Tenant string         // of a Slot
+	Index  int32          // of a Partition or a Slot
+	Load   kernel.Load
+}
+
+// unitKey identifies a Unit.
+type unitKey struct {
+	topic  kernel.TopicID
+	tenant string
+	index  int32
+}
+
+func (u *Unit) key() unitKey { return unitKey{u.Topic, u.Tenant, u.Index} }
+
+func (p *Planner) unitsOf(g *Group) []Unit {
+	if g.units == nil {
+		g.units = append([]Unit{}, p.Units(g.ID)...)
+	}
+	return g.units
+}
+
+// part returns the group that a split of units from g creates.
+func (g *Group) part(id uint32, units []Unit) *Group {
+	part := &Group{DataGroup: catalog.DataGroup{ID: id, Replicas: g.Replicas, Ready: true}, Voters: g.Voters, Spread: map[kernel.TopicID]int{}, units: units}
+	for _, u := range units {
+		part.Load = part.Load.Plus(u.Load)
+		if u.Kind == Partition {
+			part.Spread[u.Topic]++
+		}
+	}
+	return part
+}
+
+// split is like part, and takes the units from g.
+func (g *Group) split(id uint32, units []Unit) *Group {
+	part := g.part(id, units)
+	g.Load = g.Load.Plus(part.Load.Times(-1))
+	g.Spread = maps.Clone(g.Spread)
+	left := map[unitKey]bool{}
+	for _, u := range units {
+		left[u.key()] = true
+		if u.Kind == Partition && g.Spread[u.Topic] > 0 {
+			g.Spread[u.Topic]--
+		}
+	}
+	g.units = slices.DeleteFunc(slices.Clone(g.units), func(u Unit) bool { return left[u.key()] })
+	return part
+}
+
+// bestSplit returns a split for the node with the highest excess that has one. It is chosen by the gain
+// of the move of the new group, which bestLoadMove finds next.
+func (p *Planner) bestSplit() (_ Change, ok bool) {
+	groups, limit := p.sharedGroups(), GroupsPerNode*len(p.up)
+	if p.Units == nil || p.Count != 0 || groups >= 2*limit {
+		return Change{}, false
+	}
+	for _, from := range p.overloaded(p.ledExcess) {
+		var best choice
+		var source *Group
+		for _, g := range from.sortedGroups() {
+			if g.Replicas[0] != from.ID || g.Pinned || g.Resting || groups >= limit && !p.crowded(from, g) {
+				continue
+			}
+			if c := p.bestSplitOf(g, from); c.group != nil && highestFirst(c.gain, best.gain) < 0 {
+				best, source = c, g
+			}
+		}
+		if part := best.group; part != nil {
+			return Change{RebalanceStep: kernel.RebalanceStep{Kind: kernel.RebalanceSplit, Group: source.ID, NewGroup: part.ID, Load: part.Load}, Units: part.units}, true
+		}
+	}
+	return Change{}, false
+}
+
+// crowded reports whether g has a partition of a spread topic of which a node leads too many.
+func (p *Planner) crowded(m *member, g *Group) bool {
+	for topic, n := range g.Spread {
+		if n > 0 && p.spreadExcess(topic, m.spread[topic]) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// bestSplitOf returns the best move of a part of g to another leader.
+func (p *Planner) bestSplitOf(g *Group, from *member) (best choice) {
+	if p.ledChange(from, g, -1) > -minGain {
+		return best
+	}
+	for _, to := range p.targets(g, from) {
+		part := g.part(p.nextID(), p.divide(p.unitsOf(g), from, to))
+		remains := len(part.units) < len(g.units) || p.sizable(g.Load.Plus(part.Load.Times(-1))) // or the group can move as it is
+		if remains && (p.sizable(part.Load) || p.crowded(from, part)) {
+			p.offerLeader(&best, part, to, true)
+		}
+	}
+	return best
+}
+
+// sizable reports whether a load is worth a group of its own.
+func (p *Planner) sizable(l kernel.Load) bool {
+	for k := range l {
+		if l[k] >= p.led.limit[k]-p.led.mean[k] {
+			return true
+		}
+	}
+	return false
+}
+
+// targets returns the nodes that have the least of what a node leads too much of in g.
+func (p *Planner) targets(g *Group, from *member) []*member {
+	cost := map[*member]float64{}
+	var list []*member
+	for _, to := range p.up {
+		if to == from || to.Low || to.Slow {
+			continue
+		}
+		list = append(list, to)
+		for k, scale := range p.led.scale {
+			cost[to] += (max(from.led[k]-p.led.limit[k], 0)/scale + tolerance) * to.led[k] / scale
+		}
+		for topic := range g.Spread {
+			cost[to] += p.spreadExcess(topic, from.spread[topic]) * float64(to.spread[topic]) / float64(max(p.shares[topic], 1))
+		}
+	}
+	slices.SortStableFunc(list, func(a, b *member) int { return highestFirst(cost[b], cost[a]) })
+	return list[:min(len(list), splitTargets)]
+}
+
+// divide chooses the units that one node should pass to another. For each kind of load and each spread
+// topic, it aims at what fills the other node up to the mean, but at most at half of their difference.
+// It takes the units from the largest down, each if that brings the sum closer to these aims.
+func (p *Planner) divide(units []Unit, from, to *member) (taken []Unit) {
+	aim := func(from, to, mean float64) float64 { return max(min((from-to)/2, mean-to), 0) }
+	var missing kernel.Load
+	for k := range missing {
+		missing[k] = aim(from.led[k], to.led[k], p.led.mean[k])
+	}
+	missingPartitions := map[kernel.TopicID]float64{}
+	for topic, n := range from.spread {
+		missingPartitions[topic] = aim(float64(n), float64(to.spread[topic]), float64(p.shares[topic]))
+	}
+	// closer returns by how much the squared distance from an aim falls.
+	closer := func(missing, amount, scale float64) float64 {
+		return square(missing/scale) - square((missing-amount)/scale)
+	}
+	for _, i := range p.largestFirst(units) {
+		u, gain := units[i], 0.0
+		for k := range missing {
+			gain += closer(missing[k], u.Load[k], p.led.scale[k])
+		}
+		if u.Kind == Partition {
+			gain += closer(missingPartitions[u.Topic], 1, float64(max(p.shares[u.Topic], 1)))
+		}
+		if gain <= 0 {
+			continue
+		}
+		taken = append(taken, u)
+		missing = missing.Plus(u.Load.Times(-1))
+		if u.Kind == Partition {
+			missingPartitions[u.Topic]--
+		}
+	}
+	return taken
+}
+
+// largestFirst returns the indexes of units by descending size. A partition of a spread topic also
+// has the size that it has within its topic.
+func (p *Planner) largestFirst(units []Unit) []int {
+	order, sizes := make([]int, len(units)), make([]float64, len(units))
+	for i, u := range units {
+		order[i] = i
+		for k, scale := range p.led.scale {
+			sizes[i] += square(u.Load[k] / scale)
+		}
+		if u.Kind == Partition {
+			sizes[i] += square(1 / float64(max(p.shares[u.Topic], 1)))
+		}
+	}
+	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), a-b) })
+	return order
+}

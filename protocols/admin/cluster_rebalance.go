@@ -1,0 +1,92 @@
+package admin
+
+import (
+	"context"
+	"math"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// rebalancer is the part of cluster.Manager that balances the cluster.
+type rebalancer interface {
+	Rebalance(ctx context.Context) error
+	PreviewRebalance(ctx context.Context) ([]kernel.RebalanceStep, error)
+	PauseRebalance(ctx context.Context, paused bool) error
+}
+
+// clusterRebalance is POST /api/cluster/rebalance. It responds with the new status.
+func clusterRebalance(c *call) error {
+	if err := c.s.cluster.Rebalance(c.r.Context()); err != nil {
+		return err
+	}
+	return clusterStatus(c)
+}
+
+// clusterRebalancePlan is GET /api/cluster/rebalance/plan.
+func clusterRebalancePlan(c *call) error {
+	steps, err := c.s.cluster.PreviewRebalance(c.r.Context())
+	if err != nil {
+		return err
+	}
+	list := []*stepInfo{}
+	for i := range steps {
+		list = append(list, newStepInfo(&steps[i]))
+	}
+	return c.writeJSON(fields{"steps": list})
+}
+
+// clusterPause returns the handler of PUT or DELETE /api/cluster/rebalance/pause.
+func clusterPause(paused bool) handler {
+	return func(c *call) error {
+		if err := c.s.cluster.PauseRebalance(c.r.Context(), paused); err != nil {
+			return err
+		}
+		return c.noContent()
+	}
+}
+
+// loadInfo is a kernel.Load.
+type loadInfo struct {
+	Queues      int64 `json:"queues"`
+	Partitions  int64 `json:"partitions"`
+	Sessions    int64 `json:"sessions"`
+	Bytes       int64 `json:"bytes"`
+	MessageRate int64 `json:"message_rate"`
+	ByteRate    int64 `json:"byte_rate"`
+}
+
+func newLoadInfo(l kernel.Load) loadInfo {
+	of := func(k kernel.LoadKind) int64 { return int64(math.Round(l[k])) }
+	return loadInfo{of(kernel.LoadQueues), of(kernel.LoadPartitions), of(kernel.LoadSessions), of(kernel.LoadBytes), of(kernel.LoadMessageRate), of(kernel.LoadByteRate)}
+}
+
+// stepInfo is a kernel.RebalanceStep.
+type stepInfo struct {
+	Kind     kernel.RebalanceKind `json:"kind"`
+	Group    uint32               `json:"data_group"`
+	NewGroup uint32               `json:"new_data_group,omitempty"`
+	From     string               `json:"from,omitempty"`
+	To       string               `json:"to,omitempty"`
+	Leader   string               `json:"leader,omitempty"`
+	Load     loadInfo             `json:"load"`
+}
+
+func newStepInfo(s *kernel.RebalanceStep) *stepInfo {
+	if s == nil {
+		return nil
+	}
+	return &stepInfo{s.Kind, s.Group, s.NewGroup, s.From, s.To, s.Leader, newLoadInfo(s.Load)}
+}
+
+// rebalanceInfo is a kernel.Rebalancing.
+type rebalanceInfo struct {
+	Paused  bool      `json:"paused"`
+	Active  bool      `json:"active"`
+	Waiting string    `json:"waiting,omitempty"`
+	Step    *stepInfo `json:"step,omitempty"`
+	Steps   int       `json:"steps"`
+}
+
+func newRebalanceInfo(r kernel.Rebalancing) rebalanceInfo {
+	return rebalanceInfo{r.Paused, r.Active, r.Waiting, newStepInfo(r.Step), r.Steps}
+}
