@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -24,7 +25,8 @@ const (
 
 // telemetry publishes numbered readings of devices over MQTT, and checks what the workers get.
 type telemetry struct {
-	*kafkaNodes
+	t         *testing.T
+	c         *harness.Cluster
 	publisher mqtt.Client
 	published int // readings of each device
 
@@ -39,7 +41,8 @@ func TestWorkersShareSpreadTopic(t *testing.T) {
 	slow.Skip(t)
 	for name, placement := range map[string]string{"created spread": "spread"} {
 		t.Run(name, func(t *testing.T) {
-			s := &telemetry{kafkaNodes: startKafkaNodes(t, harness.ClusterConfig{Nodes: 3, Guest: true}), shares: map[string]int{}}
+			s := &telemetry{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true}), shares: map[string]int{}}
+			harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 			api, victim := s.c.Nodes[0].API(), s.c.Nodes[2]
 			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic, map[string]any{"partitions": 12, "placement": placement})
 			s.start()
@@ -78,9 +81,12 @@ func (s *telemetry) start() {
 		}
 	}()
 
-	harness.WaitToken(t, nodes[1].DialMQTT(t, "worker").Subscribe(telemetryQueue, 1, func(_ mqtt.Client, m mqtt.Message) { s.work("mqtt", m.Payload()) }))
+	subscriber := nodes[1].DialMQTT(t, "worker", func(o *mqtt.ClientOptions) { // the readings keep their own topic names
+		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { s.work("mqtt", m.Payload()) })
+	})
+	harness.WaitToken(t, subscriber.Subscribe(telemetryQueue, 1, nil))
 
-	member := s.client(nodes, kgo.ShareGroup("workers"), kgo.ConsumeTopics(telemetryTopic), kgo.FetchMaxWait(fetchWait*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond))
+	member := nodes[0].DialKafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics(telemetryTopic), kgo.FetchMaxWait(fetchWait*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond))
 	go func() {
 		for t.Context().Err() == nil {
 			member.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) {
@@ -174,7 +180,9 @@ func (s *telemetry) waitEmpty() {
 
 // replay reads the whole log, which must have each reading once and in order.
 func (s *telemetry) replay() {
-	records, err := harness.Records(s.ctx, s.client(s.c.Nodes[:2], kgo.ConsumeTopics(telemetryTopic)), s.published*telemetryDevices)
+	ctx, cancel := context.WithTimeout(s.t.Context(), recoveryTimeout)
+	defer cancel()
+	records, err := harness.Records(ctx, s.c.Nodes[0].DialKafka(s.t, kgo.ConsumeTopics(telemetryTopic)), s.published*telemetryDevices)
 	harness.Must(s.t, err)
 	var next [telemetryDevices]int
 	for _, r := range records {
