@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"crypto/rand"
 	"encoding/hex"
 	"math"
 	"slices"
@@ -26,6 +27,14 @@ const (
 // TopicID is a topic's UUID. A recreated topic gets a new one, so it never receives
 // messages meant for its predecessor.
 type TopicID [16]byte
+
+// NewTopicID returns a random UUID (version 4).
+func NewTopicID() (id TopicID) {
+	_, _ = rand.Read(id[:]) // never fails
+	id[6] = id[6]&0x0f | 0x40
+	id[8] = id[8]&0x3f | 0x80
+	return id
+}
 
 // String returns the UUID in hexadecimal.
 func (id TopicID) String() string { return hex.EncodeToString(id[:]) }
@@ -161,6 +170,9 @@ type Topic struct {
 	// Filters is set on an Inbox topic. It is sorted, and matches every topic name that a
 	// subscription of the topic's sessions matches, and possibly others.
 	Filters []string
+	// Copies lists the Inbox topics that splits have made from this one, oldest first. A message that was
+	// routed before one of them existed must reach it too.
+	Copies []TopicID
 }
 
 // Volatile reports whether the topic's records belong to one process and end with it.

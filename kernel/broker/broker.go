@@ -120,6 +120,10 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 			res, err := b.Controller.Submit(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
 		},
+		Commit: func(ctx context.Context, ops ...catalog.Op) error {
+			_, err := b.Controller.Do(ctx, ops...)
+			return err
+		},
 	})
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{

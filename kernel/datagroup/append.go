@@ -62,7 +62,7 @@ type entry struct {
 // directLeader returns the local leader if appends may call it, and otherwise nil. The appends to a
 // group with several replicas are queued, because they may have to be sent again.
 func (g *group) directLeader() Leader {
-	if s := g.direct.Load(); s != nil && s.group.Alone() {
+	if s := g.direct.Load(); s != nil && s.group.Alone() && g.collected.Load() {
 		return s.group
 	}
 	return nil
@@ -114,7 +114,7 @@ func (g *group) awaitRoom() <-chan struct{} {
 // Append implements Group.
 func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	g.calls.RLock()
-	if l := g.directLeader(); l != nil && !a.Sequence.isBroken() {
+	if l := g.directLeader(); l != nil && !a.Sequence.isBroken() && g.moved(a.Targets) == nil {
 		if err := l.Append(a, done, token); !notApplied(err) {
 			g.calls.RUnlock()
 			return err
@@ -130,9 +130,14 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	return g.enqueue(e)
 }
 
-// enqueue adds an entry to the queue. Errors: errClosed, errQueueLimit, errSequenceBroken.
+// enqueue adds an entry to the queue, or to those of the groups to which its targets have moved. Errors:
+// errClosed, errQueueLimit, errSequenceBroken.
 func (g *group) enqueue(e *entry) error {
 	g.mu.Lock()
+	if parts := g.moved(e.targets); parts != nil { // under mu, so that collect misses no entry
+		g.mu.Unlock()
+		return g.client.enqueueAll(g.divide(e, parts))
+	}
 	defer g.mu.Unlock()
 	q := &g.queue
 	switch {
@@ -142,19 +147,26 @@ func (g *group) enqueue(e *entry) error {
 		return errSequenceBroken
 	case q.bytes >= maxQueueBytes:
 		return errQueueLimit
-	case q.bytes == 0:
-		q.progress = e.queued
 	}
 	q.entries = append(q.entries, e)
-	q.bytes += e.size
+	g.queued(e.size, e.queued)
+	return nil
+}
+
+// queued accounts for entries that were added to the queue, and has them sent. The caller holds mu.
+func (g *group) queued(bytes int, now time.Time) {
+	q := &g.queue
+	if q.bytes == 0 {
+		q.progress = now
+	}
+	q.bytes += bytes
 	if q.sending {
 		kernel.Signal(q.wake)
-		return nil
+		return
 	}
 	q.sending = true
 	g.direct.Store(nil)
 	go g.send()
-	return nil
 }
 
 // send passes the queue to each leader in turn. It returns when the queue is empty and no stream
@@ -169,6 +181,7 @@ func (g *group) send() {
 		located := c.cfg.Router.Changed()
 		g.failEnded()
 		g.failBrokenSequences()
+		g.reroute()
 		g.mu.Lock()
 		if len(g.queue.entries) == 0 {
 			g.queue.entries, g.queue.sending = nil, false

@@ -41,6 +41,9 @@ type appendStream struct {
 // openAppends opens a stream to the leader, which is local unless that is nil. The leader first reports
 // which of the appends in doubt were applied. The others are then sent again, with new numbers.
 func (g *group) openAppends(local *server) (*appendStream, error) {
+	if !g.collect() {
+		return nil, g.errNoLeader()
+	}
 	g.mu.Lock()
 	hello := &datagrouppb.AppendBatch{Client: g.client.id, Floor: g.queue.base, First: g.queue.base + uint64(g.queue.sent)}
 	g.mu.Unlock()
@@ -65,6 +68,7 @@ func (g *group) openAppends(local *server) (*appendStream, error) {
 	g.mu.Unlock()
 	g.report(list)
 	g.failBrokenSequences()
+	g.reroute()
 	return s, nil
 }
 

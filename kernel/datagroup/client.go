@@ -33,9 +33,9 @@ var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopp
 // Config holds the dependencies of a Client.
 type Config struct {
 	Router *rpc.Router
+	// View tells where splits have moved partitions. It may be nil if Client.Join is not used.
+	View   *metacache.View
 	Logger zerolog.Logger
-	// View may be nil if Client.Join is not used.
-	View *metacache.View
 	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
 	// may be nil.
 	Discards *kernel.Discards
@@ -59,6 +59,7 @@ type Client struct {
 	consumers topicConsumers
 	followed  atomic.Pointer[catalog.State] // the latest one for which the consumers are being regrouped
 	advanced  kernel.Notifier               // followed has changed
+	rerouting sync.Mutex                    // see reroute; acquired before group.mu
 
 	mu     sync.RWMutex
 	groups map[kernel.Location]*group
@@ -107,6 +108,7 @@ func (c *Client) group(loc kernel.Location) *group {
 	if g == nil {
 		maps.DeleteFunc(c.groups, func(_ kernel.Location, g *group) bool { return g.gone() })
 		g = &group{client: c, loc: loc, queue: appendQueue{base: 1, wake: make(chan struct{}, 1)}}
+		g.collected.Store(!c.maybeSplitOff(loc))
 		c.groups[loc] = g
 	}
 	return g
@@ -211,6 +213,10 @@ type group struct {
 
 	// direct is local while it is not paused and nothing is queued. Appends then call it if it is alone.
 	direct atomic.Pointer[server]
+	// collected is set once no other group has queued appends for this one; see collect.
+	collected atomic.Bool
+	// inboxesFollowed is set once awaitInboxConsumers has succeeded.
+	inboxesFollowed atomic.Bool
 	// calls is held for reading during each Append call of local.
 	calls sync.RWMutex
 

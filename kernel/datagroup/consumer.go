@@ -25,6 +25,8 @@ var (
 type consumer struct {
 	qos2Methods
 	group     *group
+	moved     atomic.Pointer[group] // replaces group after a split; see followSlot
+	inbox     bool                  // JoinRequest.IsInbox
 	to        kernel.Receiver
 	auto      bool    // ConsumerOptions.AutoSettle
 	exclusive bool    // ConsumerOptions.Exclusive
@@ -82,7 +84,7 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 }
 
 func (g *group) newConsumer(req *JoinRequest, to kernel.Receiver) *consumer {
-	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive}
+	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive, inbox: req.IsInbox()}
 	m.qos2Methods.caller = m
 	return m
 }
@@ -101,7 +103,8 @@ func (m *consumer) join(ctx context.Context) error {
 // attach joins at the current leader and waits for one until ctx ends.
 func (m *consumer) attach(ctx context.Context) error {
 	for retry := (backoff{}); ; {
-		l, err := m.group.awaitLink(ctx)
+		m.followSlot()
+		l, err := m.currentGroup().awaitLink(ctx)
 		if err != nil {
 			return err
 		}
@@ -229,7 +232,7 @@ func (a *attachment) start() {
 
 // enroll moves the consumer to l in the roster, or removes it if l is nil. The caller holds mu.
 func (m *consumer) enroll(l *link) {
-	m.group.consumers.move(m.last, l)
+	m.currentGroup().consumers.move(m.last, l)
 	if m.exclusive {
 		m.group.exclusive.move(m.last, l)
 	}

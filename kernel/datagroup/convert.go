@@ -111,7 +111,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 }
 
 func encodeTargets(t *Targets) *datagrouppb.Targets {
-	msg := &datagrouppb.Targets{Revision: t.Revision}
+	msg := &datagrouppb.Targets{Revision: t.Revision, Copies: uint32(t.Copies)}
 	for i := range t.Partitions {
 		p := &t.Partitions[i]
 		msg.Topics, msg.Indexes = append(msg.Topics, p.Topic[:]), append(msg.Indexes, p.Index)
@@ -120,7 +120,7 @@ func encodeTargets(t *Targets) *datagrouppb.Targets {
 }
 
 func decodeTargets(msg *datagrouppb.Targets) *Targets {
-	t := &Targets{Revision: msg.Revision, Partitions: make([]Partition, min(len(msg.Topics), len(msg.Indexes)))}
+	t := &Targets{Revision: msg.Revision, Copies: int(msg.Copies), Partitions: make([]Partition, min(len(msg.Topics), len(msg.Indexes)))}
 	for i := range t.Partitions {
 		t.Partitions[i] = Partition{Topic: kernelpb.TopicID(msg.Topics[i]), Index: msg.Indexes[i]}
 	}

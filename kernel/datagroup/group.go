@@ -65,8 +65,12 @@ type Targets struct {
 	// Revision is a catalog revision at which all partitions existed. A leader that has not
 	// applied it yet waits, so that it does not mistake a new topic for a deleted one.
 	Revision uint64
+	// Copies is the length of kernel.Topic.Copies in the route, if the only partition is that of an inbox topic.
+	Copies int
 	// Resolved is the leader's cache. Only package leader uses it.
 	Resolved atomic.Value
+
+	placement atomic.Pointer[placement] // the Client's cache
 }
 
 // Append is one write. It has a Record, a Batch, or only Puts.

@@ -61,7 +61,10 @@ func (r *roster) await(ctx context.Context, stale func(*link) bool) bool {
 
 // awaitRejoins waits until all consumers have joined a leader, and reports false if ctx ends first.
 func (g *group) awaitRejoins(ctx context.Context, leader uint64) bool {
-	return g.client.awaitKnown(ctx, g.loc) && g.consumers.await(ctx, func(l *link) bool { return l.leader != leader || l.ended() })
+	if !g.client.awaitKnown(ctx, g.loc) || !g.awaitInboxConsumers(ctx) {
+		return false
+	}
+	return g.consumers.await(ctx, func(l *link) bool { return l.leader != leader || l.ended() })
 }
 
 // AwaitRejoins waits until the consumers of a process have joined this node's leader of the group

@@ -137,6 +137,7 @@ type Node struct {
 	leaders   cluster.Leaders
 	budget    store.NodeBudget
 	diskState diskState
+	newGroups newGroups
 
 	storedVersion version.Number // the last that followVersion wrote
 

@@ -190,7 +190,7 @@ func (n *Node) attach(groups []cluster.Replica) {
 	first := cluster.Replica{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), FullyReplicated: n.Catalog.Raft().MayVote, Barrier: n.catalogBarrier}
 	n.Cluster.Attach(cluster.Replicas{
 		Catalog: n.Catalog, Groups: append([]cluster.Replica{first}, groups...), WAL: n.WAL, Open: n.openReplica, Drop: n.dropReplica,
-		StartEpoch: n.startEpoch,
+		StartEpoch: n.startEpoch, AwaitsSplit: n.awaitsSplit,
 	})
 }
 

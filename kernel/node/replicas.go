@@ -76,6 +76,7 @@ func (n *Node) openStored() (groups []cluster.Replica, err error) {
 
 // openReplica implements cluster.Replicas.Open.
 func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) {
+	n.newGroups.markOpened(id)
 	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
 		return nil, err
 	}
@@ -173,7 +174,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 			KeepPeers: n.logUnit / 2, // several groups share the WAL
 		},
 		Logger: n.log, Now: n.cfg.Now, Limits: limits, Discards: n.Discards,
-		OnFailure: n.Fail, Hold: n.Alarms.PublishError, AwaitClaims: true,
+		OnFailure: n.Fail, Hold: n.Alarms.PublishError, AwaitClaims: true, CreateReplica: n.createReplica,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {
 				include(d.low, id, low)

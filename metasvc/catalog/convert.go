@@ -98,6 +98,12 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_PutDataGroup{PutDataGroup: encodeDataGroup(&op.Group)}
 	case DropDataGroup:
 		m.Op = &pb.Op_DropDataGroup{DropDataGroup: op.ID}
+	case BeginSplit:
+		m.Op = &pb.Op_BeginSplit{BeginSplit: encodeSplit(&op.Split)}
+	case pendingSplit:
+		m.Op = &pb.Op_PendingSplit{PendingSplit: encodeSplit(&op.Split)}
+	case FinishSplit:
+		m.Op = &pb.Op_FinishSplit{FinishSplit: encodeFinishSplit(&op)}
 	case PutSettings:
 		m.Op = &pb.Op_PutSettings{PutSettings: encodeSettings(&op.Settings)}
 	case RaiseVersion:
@@ -194,6 +200,12 @@ func decodeOp(m *pb.Op) Op {
 		return PutDataGroup{decodeDataGroup(m.PutDataGroup)}
 	case *pb.Op_DropDataGroup:
 		return DropDataGroup{m.DropDataGroup}
+	case *pb.Op_BeginSplit:
+		return BeginSplit{decodeSplit(m.BeginSplit)}
+	case *pb.Op_PendingSplit:
+		return pendingSplit{decodeSplit(m.PendingSplit)}
+	case *pb.Op_FinishSplit:
+		return decodeFinishSplit(m.FinishSplit)
 	case *pb.Op_PutSettings:
 		return PutSettings{decodeSettings(m.PutSettings)}
 	case *pb.Op_RaiseVersion:
@@ -240,6 +252,7 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated,
 		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted, Transactional: v.Transactional,
 		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread, Filters: v.Filters,
+		Copies: convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }),
 	}
 	if !v.ExpiresAt.IsZero() {
 		m.ExpiresAt = v.ExpiresAt.UnixMilli()
@@ -256,7 +269,7 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
 		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted, Transactional: m.Transactional,
 		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
-		Filters: m.Filters,
+		Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID),
 	}
 	if m.ExpiresAt != 0 {
 		v.ExpiresAt = time.UnixMilli(m.ExpiresAt)
@@ -482,15 +495,53 @@ func decodeListener(m *pb.Listener) Listener {
 func encodeDataGroup(v *DataGroup) *pb.DataGroup {
 	return &pb.DataGroup{
 		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready, Pinned: v.Pinned, Dedicated: v.Dedicated,
-		Epoch: v.Epoch, Survivor: []byte(v.Survivor),
+		Epoch: v.Epoch, Survivor: []byte(v.Survivor), Source: v.Source,
 	}
 }
 
 func decodeDataGroup(m *pb.DataGroup) DataGroup {
 	return DataGroup{
 		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready, Pinned: m.Pinned, Dedicated: m.Dedicated,
-		Epoch: m.Epoch, Survivor: string(m.Survivor),
+		Epoch: m.Epoch, Survivor: string(m.Survivor), Source: m.Source,
 	}
+}
+
+func encodeSplit(v *Split) *pb.Split {
+	m := &pb.Split{Source: v.Source, Group: v.Group}
+	for _, t := range v.Topics {
+		m.Topics = append(m.Topics, &pb.Split_Topic{Id: t.ID[:], Partitions: t.Partitions})
+	}
+	for _, s := range v.Slots {
+		m.Slots = append(m.Slots, &pb.Split_Slots{Tenant: []byte(s.Tenant), Slots: s.Slots, Created: s.Created})
+	}
+	return m
+}
+
+func decodeSplit(m *pb.Split) Split {
+	v := Split{Source: m.GetSource(), Group: m.GetGroup()}
+	for _, t := range m.GetTopics() {
+		v.Topics = append(v.Topics, SplitTopic{ID: kernelpb.TopicID(t.Id), Partitions: t.Partitions})
+	}
+	for _, s := range m.GetSlots() {
+		v.Slots = append(v.Slots, SplitSlots{Tenant: string(s.Tenant), Slots: s.Slots, Created: s.Created})
+	}
+	return v
+}
+
+func encodeFinishSplit(v *FinishSplit) *pb.FinishSplit {
+	m := &pb.FinishSplit{Split: encodeSplit(&v.Split), Replicas: convert(v.Replicas, toBytes), Epoch: v.Epoch}
+	for _, c := range v.Inboxes {
+		m.Inboxes = append(m.Inboxes, &pb.FinishSplit_Inbox{From: c.From[:], Id: c.ID[:], Name: []byte(c.Name)})
+	}
+	return m
+}
+
+func decodeFinishSplit(m *pb.FinishSplit) FinishSplit {
+	v := FinishSplit{Split: decodeSplit(m.Split), Replicas: convert(m.Replicas, toString), Epoch: m.Epoch}
+	for _, c := range m.Inboxes {
+		v.Inboxes = append(v.Inboxes, InboxCopy{From: kernelpb.TopicID(c.From), ID: kernelpb.TopicID(c.Id), Name: string(c.Name)})
+	}
+	return v
 }
 
 func encodeSettings(v *Settings) *pb.Settings {

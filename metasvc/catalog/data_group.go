@@ -23,6 +23,8 @@ type DataGroup struct {
 	// logs may have diverged. Survivor is the Raft ID of the replica from which the epoch continues.
 	Epoch    uint32
 	Survivor string
+	// Source is the group from which it was split, or 0. PutDataGroup does not change it.
+	Source uint32
 }
 
 // Deleted reports whether a group was deleted, or given up before it became ready. Its record
@@ -42,6 +44,11 @@ func (op PutDataGroup) apply(s *State, res *Result) error {
 	old, ok := s.dataGroups.Get(numberKey(g.ID))
 	if ok && (old.Epoch > g.Epoch || old.Deleted() && !g.Deleted()) || ok && old.Bootstrap != "" && (old.Bootstrap != g.Bootstrap || old.Ready && !g.Ready || len(old.Replicas) == 0 && len(g.Replicas) > 0) {
 		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d has changed", g.ID)
+	}
+	if ok {
+		g.Source = old.Source
+	} else if s.reserved(g.ID) {
+		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d is being split off", g.ID)
 	}
 	g.Replicas = slices.Clone(g.Replicas)
 	s.dataGroups = s.dataGroups.Put(numberKey(g.ID), &g)

@@ -49,7 +49,8 @@ type PutExchange struct{ Exchange kernel.Exchange }
 type DropExchange struct{ Tenant, Name string }
 
 // PutTopic creates a topic or replaces the one with the same ID, whose name must not change.
-// A topic without a Location gets FirstDataGroup. It fails with CodeExists if another topic
+// A topic without a Location gets FirstDataGroup. Existing partitions stay in their data groups,
+// because only FinishSplit moves them. It fails with CodeExists if another topic
 // has the name, and with CodeNotFound if the topic's process has ended.
 type PutTopic struct{ Topic kernel.Topic }
 
@@ -155,6 +156,7 @@ func (op PutTopic) apply(s *State, res *Result) error {
 	e := &topicEntry{Topic: &t, created: s.revision}
 	if old, ok := s.topics.Get(string(t.ID[:])); ok {
 		e.created, e.groups = old.created, old.groups
+		keepPlacement(&t, old.Topic)
 		s.unindex(old.Topic)
 	}
 	if err := s.checkNotDeleted(append([]uint32{t.Location.Group}, t.Spread...)...); err != nil {

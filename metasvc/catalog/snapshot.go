@@ -47,6 +47,7 @@ func (s *State) Write(w io.Writer) error {
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
 	s.processes.Each(func(p Process) { put(p) })
 	s.dataGroups.Each(func(g *DataGroup) { put(PutDataGroup{*g}) })
+	s.PendingSplits(func(split *Split) { put(pendingSplit{*split}) })
 	s.Tenants(func(t *kernel.Tenant) { putCreated(PutTenant{*t}, s.TenantCreated(t.Name)) })
 	s.Roles(func(r *kernel.Role) { put(PutRole{*r}) })
 	s.Revocations(func(r *kernel.Revocation) { putCreated(PutRevocation{r.User, r.Time, r.Lifted}, r.Revision) })

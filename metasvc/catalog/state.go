@@ -97,6 +97,7 @@ type State struct {
 	lastProcess kernel.ProcessID
 	processes   pmap.Map[Process]    // running ones, by ID
 	dataGroups  pmap.Map[*DataGroup] // by ID
+	splits      pmap.Map[*Split]     // pending ones, by source
 	partitions  pmap.Map[int]        // by location, kernel.LoadKind
 
 	holders      pmap.Map[*PutHolder] // by topic id, group name, holder

@@ -277,8 +277,11 @@ type Op struct {
 	//	*Op_DropDataGroup
 	//	*Op_PutSettings
 	//	*Op_RaiseVersion
+	//	*Op_BeginSplit
+	//	*Op_FinishSplit
 	//	*Op_RemovedNode
 	//	*Op_Process
+	//	*Op_PendingSplit
 	//	*Op_End
 	Op isOp_Op `protobuf_oneof:"op"`
 	// In a snapshot, the revision that created the tenant, user, revocation, topic or group.
@@ -693,6 +696,24 @@ func (x *Op) GetRaiseVersion() *ClusterVersion {
 	return nil
 }
 
+func (x *Op) GetBeginSplit() *Split {
+	if x != nil {
+		if x, ok := x.Op.(*Op_BeginSplit); ok {
+			return x.BeginSplit
+		}
+	}
+	return nil
+}
+
+func (x *Op) GetFinishSplit() *FinishSplit {
+	if x != nil {
+		if x, ok := x.Op.(*Op_FinishSplit); ok {
+			return x.FinishSplit
+		}
+	}
+	return nil
+}
+
 func (x *Op) GetRemovedNode() *RemovedNode {
 	if x != nil {
 		if x, ok := x.Op.(*Op_RemovedNode); ok {
@@ -706,6 +727,15 @@ func (x *Op) GetProcess() *Process {
 	if x != nil {
 		if x, ok := x.Op.(*Op_Process); ok {
 			return x.Process
+		}
+	}
+	return nil
+}
+
+func (x *Op) GetPendingSplit() *Split {
+	if x != nil {
+		if x, ok := x.Op.(*Op_PendingSplit); ok {
+			return x.PendingSplit
 		}
 	}
 	return nil
@@ -895,6 +925,14 @@ type Op_RaiseVersion struct {
 	RaiseVersion *ClusterVersion `protobuf:"bytes,53,opt,name=raise_version,json=raiseVersion,proto3,oneof"`
 }
 
+type Op_BeginSplit struct {
+	BeginSplit *Split `protobuf:"bytes,57,opt,name=begin_split,json=beginSplit,proto3,oneof"`
+}
+
+type Op_FinishSplit struct {
+	FinishSplit *FinishSplit `protobuf:"bytes,58,opt,name=finish_split,json=finishSplit,proto3,oneof"`
+}
+
 type Op_RemovedNode struct {
 	// Only in snapshots.
 	RemovedNode *RemovedNode `protobuf:"bytes,60,opt,name=removed_node,json=removedNode,proto3,oneof"`
@@ -902,6 +940,10 @@ type Op_RemovedNode struct {
 
 type Op_Process struct {
 	Process *Process `protobuf:"bytes,61,opt,name=process,proto3,oneof"`
+}
+
+type Op_PendingSplit struct {
+	PendingSplit *Split `protobuf:"bytes,59,opt,name=pending_split,json=pendingSplit,proto3,oneof"`
 }
 
 type Op_End struct {
@@ -990,9 +1032,15 @@ func (*Op_PutSettings) isOp_Op() {}
 
 func (*Op_RaiseVersion) isOp_Op() {}
 
+func (*Op_BeginSplit) isOp_Op() {}
+
+func (*Op_FinishSplit) isOp_Op() {}
+
 func (*Op_RemovedNode) isOp_Op() {}
 
 func (*Op_Process) isOp_Op() {}
+
+func (*Op_PendingSplit) isOp_Op() {}
 
 func (*Op_End) isOp_Op() {}
 
@@ -1477,6 +1525,7 @@ type Topic struct {
 	QueueDeleted  bool                   `protobuf:"varint,21,opt,name=queue_deleted,json=queueDeleted,proto3" json:"queue_deleted,omitempty"`
 	Filters       []string               `protobuf:"bytes,22,rep,name=filters,proto3" json:"filters,omitempty"` // of an inbox topic, sorted
 	Transactional bool                   `protobuf:"varint,23,opt,name=transactional,proto3" json:"transactional,omitempty"`
+	Copies        [][]byte               `protobuf:"bytes,30,rep,name=copies,proto3" json:"copies,omitempty"` // of an inbox topic: the IDs of those that splits have made from it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1649,6 +1698,13 @@ func (x *Topic) GetTransactional() bool {
 		return x.Transactional
 	}
 	return false
+}
+
+func (x *Topic) GetCopies() [][]byte {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
 }
 
 type Retention struct {
@@ -3147,6 +3203,7 @@ type DataGroup struct {
 	Dedicated     bool                   `protobuf:"varint,15,opt,name=dedicated,proto3" json:"dedicated,omitempty"`
 	Epoch         uint32                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Survivor      []byte                 `protobuf:"bytes,7,opt,name=survivor,proto3" json:"survivor,omitempty"`
+	Source        uint32                 `protobuf:"varint,16,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3237,6 +3294,149 @@ func (x *DataGroup) GetSurvivor() []byte {
 	return nil
 }
 
+func (x *DataGroup) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+type Split struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        uint32                 `protobuf:"varint,1,opt,name=source,proto3" json:"source,omitempty"`
+	Group         uint32                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"`
+	Topics        []*Split_Topic         `protobuf:"bytes,3,rep,name=topics,proto3" json:"topics,omitempty"`
+	Slots         []*Split_Slots         `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split) Reset() {
+	*x = Split{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split) ProtoMessage() {}
+
+func (x *Split) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split.ProtoReflect.Descriptor instead.
+func (*Split) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Split) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *Split) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Split) GetTopics() []*Split_Topic {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *Split) GetSlots() []*Split_Slots {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+type FinishSplit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Split         *Split                 `protobuf:"bytes,1,opt,name=split,proto3" json:"split,omitempty"`
+	Replicas      [][]byte               `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Inboxes       []*FinishSplit_Inbox   `protobuf:"bytes,4,rep,name=inboxes,proto3" json:"inboxes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishSplit) Reset() {
+	*x = FinishSplit{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishSplit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishSplit) ProtoMessage() {}
+
+func (x *FinishSplit) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishSplit.ProtoReflect.Descriptor instead.
+func (*FinishSplit) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *FinishSplit) GetSplit() *Split {
+	if x != nil {
+		return x.Split
+	}
+	return nil
+}
+
+func (x *FinishSplit) GetReplicas() [][]byte {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *FinishSplit) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *FinishSplit) GetInboxes() []*FinishSplit_Inbox {
+	if x != nil {
+		return x.Inboxes
+	}
+	return nil
+}
+
 type Settings struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	DataGroups        uint32                 `protobuf:"varint,1,opt,name=data_groups,json=dataGroups,proto3" json:"data_groups,omitempty"`
@@ -3250,7 +3450,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3462,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3275,7 +3475,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Settings) GetDataGroups() uint32 {
@@ -3313,6 +3513,178 @@ func (x *Settings) GetNodeTimeout() int64 {
 	return 0
 }
 
+type Split_Topic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Partitions    []int32                `protobuf:"varint,2,rep,packed,name=partitions,proto3" json:"partitions,omitempty"` // empty for all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split_Topic) Reset() {
+	*x = Split_Topic{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split_Topic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split_Topic) ProtoMessage() {}
+
+func (x *Split_Topic) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split_Topic.ProtoReflect.Descriptor instead.
+func (*Split_Topic) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30, 0}
+}
+
+func (x *Split_Topic) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Split_Topic) GetPartitions() []int32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+type Split_Slots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Slots         []byte                 `protobuf:"bytes,2,opt,name=slots,proto3" json:"slots,omitempty"`      // one byte each
+	Created       uint64                 `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"` // of the tenant
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split_Slots) Reset() {
+	*x = Split_Slots{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split_Slots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split_Slots) ProtoMessage() {}
+
+func (x *Split_Slots) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split_Slots.ProtoReflect.Descriptor instead.
+func (*Split_Slots) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30, 1}
+}
+
+func (x *Split_Slots) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *Split_Slots) GetSlots() []byte {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+func (x *Split_Slots) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+type FinishSplit_Inbox struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          []byte                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	Id            []byte                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishSplit_Inbox) Reset() {
+	*x = FinishSplit_Inbox{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishSplit_Inbox) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishSplit_Inbox) ProtoMessage() {}
+
+func (x *FinishSplit_Inbox) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishSplit_Inbox.ProtoReflect.Descriptor instead.
+func (*FinishSplit_Inbox) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31, 0}
+}
+
+func (x *FinishSplit_Inbox) GetFrom() []byte {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *FinishSplit_Inbox) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *FinishSplit_Inbox) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
 var File_metasvc_catalogpb_catalog_proto protoreflect.FileDescriptor
 
 const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
@@ -3334,7 +3706,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\v2\x1f.trivium.catalog.ClusterVersionR\aversion\"B\n" +
 	"\x0eClusterVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
-	"\arelease\x18\x02 \x01(\fR\arelease\"\x8f\x14\n" +
+	"\arelease\x18\x02 \x01(\fR\arelease\"\xcc\x15\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -3389,9 +3761,13 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12(\n" +
 	"\x0fdrop_data_group\x188 \x01(\rH\x00R\rdropDataGroup\x12>\n" +
 	"\fput_settings\x184 \x01(\v2\x19.trivium.catalog.SettingsH\x00R\vputSettings\x12F\n" +
-	"\rraise_version\x185 \x01(\v2\x1f.trivium.catalog.ClusterVersionH\x00R\fraiseVersion\x12A\n" +
+	"\rraise_version\x185 \x01(\v2\x1f.trivium.catalog.ClusterVersionH\x00R\fraiseVersion\x129\n" +
+	"\vbegin_split\x189 \x01(\v2\x16.trivium.catalog.SplitH\x00R\n" +
+	"beginSplit\x12A\n" +
+	"\ffinish_split\x18: \x01(\v2\x1c.trivium.catalog.FinishSplitH\x00R\vfinishSplit\x12A\n" +
 	"\fremoved_node\x18< \x01(\v2\x1c.trivium.catalog.RemovedNodeH\x00R\vremovedNode\x124\n" +
-	"\aprocess\x18= \x01(\v2\x18.trivium.catalog.ProcessH\x00R\aprocess\x12)\n" +
+	"\aprocess\x18= \x01(\v2\x18.trivium.catalog.ProcessH\x00R\aprocess\x12=\n" +
+	"\rpending_split\x18; \x01(\v2\x16.trivium.catalog.SplitH\x00R\fpendingSplit\x12)\n" +
 	"\x03end\x18> \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x03end\x12\x18\n" +
 	"\acreated\x18\x0f \x01(\x04R\acreatedB\x04\n" +
 	"\x02op\"2\n" +
@@ -3429,7 +3805,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
-	"\x06author\x18\a \x01(\fR\x06author\"\xdc\x04\n" +
+	"\x06author\x18\a \x01(\fR\x06author\"\xf4\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -3455,7 +3831,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\afetched\x18\x14 \x01(\bR\afetched\x12#\n" +
 	"\rqueue_deleted\x18\x15 \x01(\bR\fqueueDeleted\x12\x18\n" +
 	"\afilters\x18\x16 \x03(\tR\afilters\x12$\n" +
-	"\rtransactional\x18\x17 \x01(\bR\rtransactional\"\x7f\n" +
+	"\rtransactional\x18\x17 \x01(\bR\rtransactional\x12\x16\n" +
+	"\x06copies\x18\x1e \x03(\fR\x06copies\"\x7f\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
@@ -3589,7 +3966,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
 	"\x06fenced\x18\x03 \x01(\bR\x06fenced\x12\x12\n" +
-	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xd3\x01\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xeb\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +
@@ -3598,7 +3975,31 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x06pinned\x18\x05 \x01(\bR\x06pinned\x12\x1c\n" +
 	"\tdedicated\x18\x0f \x01(\bR\tdedicated\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bsurvivor\x18\a \x01(\fR\bsurvivor\"\xc0\x01\n" +
+	"\bsurvivor\x18\a \x01(\fR\bsurvivor\x12\x16\n" +
+	"\x06source\x18\x10 \x01(\rR\x06source\"\xa9\x02\n" +
+	"\x05Split\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\rR\x06source\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\rR\x05group\x124\n" +
+	"\x06topics\x18\x03 \x03(\v2\x1c.trivium.catalog.Split.TopicR\x06topics\x122\n" +
+	"\x05slots\x18\x04 \x03(\v2\x1c.trivium.catalog.Split.SlotsR\x05slots\x1a7\n" +
+	"\x05Topic\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x02 \x03(\x05R\n" +
+	"partitions\x1aO\n" +
+	"\x05Slots\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x14\n" +
+	"\x05slots\x18\x02 \x01(\fR\x05slots\x12\x18\n" +
+	"\acreated\x18\x03 \x01(\x04R\acreated\"\xec\x01\n" +
+	"\vFinishSplit\x12,\n" +
+	"\x05split\x18\x01 \x01(\v2\x16.trivium.catalog.SplitR\x05split\x12\x1a\n" +
+	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12<\n" +
+	"\ainboxes\x18\x04 \x03(\v2\".trivium.catalog.FinishSplit.InboxR\ainboxes\x1a?\n" +
+	"\x05Inbox\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\fR\x04from\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\"\xc0\x01\n" +
 	"\bSettings\x12\x1f\n" +
 	"\vdata_groups\x18\x01 \x01(\rR\n" +
 	"dataGroups\x12-\n" +
@@ -3619,7 +4020,7 @@ func file_metasvc_catalogpb_catalog_proto_rawDescGZIP() []byte {
 	return file_metasvc_catalogpb_catalog_proto_rawDescData
 }
 
-var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: trivium.catalog.Command
 	(*SnapshotHeader)(nil),             // 1: trivium.catalog.SnapshotHeader
@@ -3651,12 +4052,17 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*RemovedNode)(nil),                // 27: trivium.catalog.RemovedNode
 	(*Process)(nil),                    // 28: trivium.catalog.Process
 	(*DataGroup)(nil),                  // 29: trivium.catalog.DataGroup
-	(*Settings)(nil),                   // 30: trivium.catalog.Settings
-	(*kernelpb.Empty)(nil),             // 31: trivium.kernel.Empty
-	(*kernelpb.ShareGroupAddress)(nil), // 32: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Position)(nil),          // 33: trivium.kernel.Position
-	(*kernelpb.Rule)(nil),              // 34: trivium.kernel.Rule
-	(*kernelpb.MqttRule)(nil),          // 35: trivium.kernel.MqttRule
+	(*Split)(nil),                      // 30: trivium.catalog.Split
+	(*FinishSplit)(nil),                // 31: trivium.catalog.FinishSplit
+	(*Settings)(nil),                   // 32: trivium.catalog.Settings
+	(*Split_Topic)(nil),                // 33: trivium.catalog.Split.Topic
+	(*Split_Slots)(nil),                // 34: trivium.catalog.Split.Slots
+	(*FinishSplit_Inbox)(nil),          // 35: trivium.catalog.FinishSplit.Inbox
+	(*kernelpb.Empty)(nil),             // 36: trivium.kernel.Empty
+	(*kernelpb.ShareGroupAddress)(nil), // 37: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Position)(nil),          // 38: trivium.kernel.Position
+	(*kernelpb.Rule)(nil),              // 39: trivium.kernel.Rule
+	(*kernelpb.MqttRule)(nil),          // 40: trivium.kernel.MqttRule
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	3,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -3688,37 +4094,44 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	25, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
 	25, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
 	25, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
-	31, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
+	36, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
 	28, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
 	29, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	30, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
+	32, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
 	2,  // 33: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
-	27, // 34: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	28, // 35: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	31, // 36: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
-	5,  // 37: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
-	5,  // 38: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	10, // 39: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	15, // 40: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	11, // 41: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	5,  // 42: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	32, // 43: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	33, // 44: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	11, // 45: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	13, // 46: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	5,  // 47: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
-	16, // 48: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	21, // 49: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	16, // 50: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	34, // 51: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
-	35, // 52: trivium.catalog.MqttPermission.rules:type_name -> trivium.kernel.MqttRule
-	5,  // 53: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	26, // 54: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	55, // [55:55] is the sub-list for method output_type
-	55, // [55:55] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	30, // 34: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
+	31, // 35: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
+	27, // 36: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	28, // 37: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	30, // 38: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
+	36, // 39: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	5,  // 40: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
+	5,  // 41: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
+	10, // 42: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	15, // 43: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	11, // 44: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	5,  // 45: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	37, // 46: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	38, // 47: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	11, // 48: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	13, // 49: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	5,  // 50: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
+	16, // 51: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	21, // 52: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	16, // 53: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	39, // 54: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
+	40, // 55: trivium.catalog.MqttPermission.rules:type_name -> trivium.kernel.MqttRule
+	5,  // 56: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	26, // 57: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	33, // 58: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
+	34, // 59: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
+	30, // 60: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
+	35, // 61: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
+	62, // [62:62] is the sub-list for method output_type
+	62, // [62:62] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -3768,8 +4181,11 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_DropDataGroup)(nil),
 		(*Op_PutSettings)(nil),
 		(*Op_RaiseVersion)(nil),
+		(*Op_BeginSplit)(nil),
+		(*Op_FinishSplit)(nil),
 		(*Op_RemovedNode)(nil),
 		(*Op_Process)(nil),
+		(*Op_PendingSplit)(nil),
 		(*Op_End)(nil),
 	}
 	file_metasvc_catalogpb_catalog_proto_msgTypes[5].OneofWrappers = []any{
@@ -3787,7 +4203,7 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_catalogpb_catalog_proto_rawDesc), len(file_metasvc_catalogpb_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -129,6 +129,9 @@ type Replicas struct {
 	Drop func(id, epoch uint32, term, index uint64) error
 	// StartEpoch calls raftgroup.StartEpoch for a closed replica.
 	StartEpoch func(id, epoch uint32) error
+	// AwaitsSplit reports whether the replica of a group that was split off must stay closed, because the
+	// node's replica of its source is still to create it. It may be nil.
+	AwaitsSplit func(*catalog.DataGroup) bool
 }
 
 func (g *Replica) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }

@@ -97,6 +97,10 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 	g := mgr.replicas.Load().group(d.ID)
 	switch assigned := slices.Contains(d.Replicas, v.self); {
+	case assigned && g == nil && mgr.awaitsSplit(d):
+		return nil
+	case assigned && g != nil && g.Epoch == d.Epoch && mayCampaign(v, d, g):
+		return func(context.Context) error { return campaign(g) }
 	case assigned && g == nil:
 		return func(context.Context) error {
 			mgr.log.Info().Uint32("data_group", d.ID).Msg("opening a replica")

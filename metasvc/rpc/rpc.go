@@ -40,6 +40,11 @@ const (
 // Handlers may return it too; the call is then repeated at the current leader.
 var ErrNotLeader error = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "this node is not the leader"}
 
+// ErrMoved means that a split has moved what the request names to another data group, and that the
+// request had no effect. The call is not repeated; the caller must look up the new location. Compare it
+// with errors.Is.
+var ErrMoved error = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "it has moved to another data group"}
+
 // ErrGone means that the process that was called has ended.
 var ErrGone error = &kernel.Error{Code: kernel.CodeDropped, Detail: "the node has restarted or left the cluster"}
 
@@ -199,7 +204,7 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 	for {
 		changed := c.Changed()
 		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message))
-		if err == nil || !kernel.Unserved(err) {
+		if err == nil || !kernel.Unserved(err) || errors.Is(err, ErrMoved) {
 			return err
 		}
 		if kernel.CodeOf(err) == kernel.CodeUnknown {

@@ -39,6 +39,7 @@ type Group struct {
 	verifier  verifier
 	lease     *Lease
 	resume    resumeGuard
+	current   atomic.Pointer[raft.Transport]
 	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
 
 	notify   chan bool             // from the library: leadership won or lost
@@ -102,7 +103,8 @@ func (g *Group) start(c checkpoint.Meta) error {
 	if err != nil {
 		return err
 	}
-	if term, _ := Retired(g.cfg.Group); term > 0 || c.Index > 0 { // a new replica has supported no lease
+	g.current.Store(&trans)
+	if term, _ := Retired(g.cfg.Group); (term > 0 || c.Index > 0) && !g.AwaitsFirstElection() { // a new replica has supported no lease
 		g.store.quiet.Store(g.lease.now() + g.lease.length)
 	}
 	g.store.self = trans.EncodePeer(raft.ServerID(g.cfg.NodeID), trans.LocalAddr())
@@ -179,11 +181,7 @@ func (g *Group) electSole(r *raft.Raft, trans raft.Transport) {
 		return
 	}
 	g.store.quiet.Store(0)
-	id, addr := raft.ServerID(g.cfg.NodeID), trans.LocalAddr()
-	req := raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
-		ID: []byte(id), Addr: trans.EncodePeer(id, addr)}}
-	// On failure the election timer starts the election a second later.
-	_ = trans.TimeoutNow(id, addr, &req, &raft.TimeoutNowResponse{})
+	_ = g.timeOutNow(trans) // on failure the election timer starts the election a second later
 }
 
 // supervise turns library events into Watch calls and restarts the library when needed.

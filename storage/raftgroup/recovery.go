@@ -66,6 +66,14 @@ func bootstrap(s *store, c checkpoint.Meta, servers []Server) error {
 	if term > 1 {
 		return nil // the node has already taken part in a group
 	}
+	if err := s.Group.SetUint64([]byte(KeyCurrentTerm), 1); err != nil {
+		return err
+	}
+	return s.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration,
+		Data: EncodeServers(servers)})
+}
+
+func configurationOf(servers []Server) raft.Configuration {
 	var conf raft.Configuration
 	for _, srv := range servers {
 		suffrage := raft.Voter
@@ -75,11 +83,7 @@ func bootstrap(s *store, c checkpoint.Meta, servers []Server) error {
 		conf.Servers = append(conf.Servers, raft.Server{Suffrage: suffrage,
 			ID: raft.ServerID(srv.ID), Address: raft.ServerAddress(srv.Address)})
 	}
-	if err := s.Group.SetUint64([]byte(KeyCurrentTerm), 1); err != nil {
-		return err
-	}
-	return s.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration,
-		Data: raft.EncodeConfiguration(conf)})
+	return conf
 }
 
 // BootstrapLog writes the initial configuration to an empty log, as Open does.

@@ -103,7 +103,7 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 }
 
 func generateName() string {
-	id := newTopicID()
+	id := kernel.NewTopicID()
 	return kernel.GeneratedPrefix + base64.RawURLEncoding.EncodeToString(id[:])
 }
 

@@ -36,7 +36,7 @@ func (s *Service) SetInboxFilters(ctx context.Context, tenant string, group uint
 			topic = *old
 		} else {
 			topic = kernel.Topic{
-				ID: newTopicID(), Tenant: tenant, Name: name, Kind: kernel.Inbox, Partitions: 1,
+				ID: kernel.NewTopicID(), Tenant: tenant, Name: name, Kind: kernel.Inbox, Partitions: 1,
 				Location: kernel.Location{Group: group}, Internal: true,
 			}
 		}

@@ -2,7 +2,6 @@ package topology
 
 import (
 	"context"
-	"crypto/rand"
 	"strings"
 	"time"
 
@@ -14,14 +13,6 @@ import (
 
 // provisionalTTL is how long a queue created by a publish lasts unless it is declared or read.
 const provisionalTTL = 24 * time.Hour
-
-// newTopicID draws a UUID (version 4).
-func newTopicID() (id kernel.TopicID) {
-	_, _ = rand.Read(id[:]) // never fails
-	id[6] = id[6]&0x0f | 0x40
-	id[8] = id[8]&0x3f | 0x80
-	return id
-}
 
 // durable reports whether a topic is meant to survive a restart. In a cluster a non-durable
 // queue is replicated too, but is not offered as a log.
@@ -60,7 +51,7 @@ func ownGroup(tenant, name string, kind kernel.QueueType) catalog.ShareGroup {
 // createTopic adds a topic with its groups. It sets the topic's ID, tenant and location.
 func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) error {
 	ch.lock(lockTopic, t.Name)
-	t.ID, t.Tenant = newTopicID(), ch.tenant.Name()
+	t.ID, t.Tenant = kernel.NewTopicID(), ch.tenant.Name()
 	if err := ch.checkQueueQuota(t); err != nil {
 		return err
 	}

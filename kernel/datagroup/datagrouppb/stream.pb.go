@@ -404,6 +404,7 @@ type Targets struct {
 	Topics        [][]byte               `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
 	Indexes       []int32                `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"` // one per topic
 	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Copies        uint32                 `protobuf:"varint,4,opt,name=copies,proto3" json:"copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -455,6 +456,13 @@ func (x *Targets) GetIndexes() []int32 {
 func (x *Targets) GetRevision() uint64 {
 	if x != nil {
 		return x.Revision
+	}
+	return 0
+}
+
+func (x *Targets) GetCopies() uint32 {
+	if x != nil {
+		return x.Copies
 	}
 	return 0
 }
@@ -2018,11 +2026,12 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05names\x18\b \x01(\fR\x05names\x12\x18\n" +
 	"\aforward\x18\x1d \x03(\fR\aforward\x12-\n" +
 	"\x12transaction_number\x18\x1e \x01(\x04R\x11transactionNumber\x12)\n" +
-	"\x10transactional_id\x18\x1f \x01(\fR\x0ftransactionalId\"W\n" +
+	"\x10transactional_id\x18\x1f \x01(\fR\x0ftransactionalId\"o\n" +
 	"\aTargets\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\fR\x06topics\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x05R\aindexes\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\xb3\x01\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x16\n" +
+	"\x06copies\x18\x04 \x01(\rR\x06copies\"\xb3\x01\n" +
 	"\x0eIdempotencyKey\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x1b\n" +
 	"\tpacket_id\x18\x02 \x01(\rR\bpacketId\x12\x12\n" +

@@ -37,6 +37,7 @@ type resolved struct {
 	generation atomic.Uint64 // of the reconciler, when the topics last matched the view
 	parts      []store.PartitionID
 	set        *store.TargetSet
+	err        error // why nothing may be appended; such a value is not cached
 }
 
 // delayedAppends holds the appends whose topics do not match the view yet, and all later ones, to
@@ -136,7 +137,10 @@ func (l *Leader) cached(targets *datagroup.Targets) *resolved {
 	r, _ := targets.Resolved.Load().(*resolved)
 	if r == nil || r.leader != l {
 		r = l.lookUp(targets.Partitions)
-		targets.Resolved.Store(r)
+		r.err = l.checkTargets(targets, r.parts)
+		if r.err == nil {
+			targets.Resolved.Store(r)
+		}
 	}
 	return r
 }
@@ -154,6 +158,28 @@ func (l *Leader) lookUp(partitions []datagroup.Partition) *resolved {
 	return r
 }
 
+// checkTargets returns an error unless parts, the result of lookUp, has every target that the view has.
+// Only an append to a deleted topic may be discarded and confirmed.
+func (l *Leader) checkTargets(targets *datagroup.Targets, parts []store.PartitionID) error {
+	state := l.host.cfg.View.State()
+	for i, p := range targets.Partitions {
+		t, ok := state.TopicByID(p.Topic)
+		switch {
+		case !ok:
+		case len(t.Copies) > targets.Copies:
+			return rpc.ErrMoved
+		case parts[i] != 0:
+		case p.Index < 0 || p.Index >= t.Partitions:
+			return kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "partition %d does not exist", p.Index)
+		case t.LocationOf(p.Index) != l.location:
+			return rpc.ErrMoved
+		default:
+			return kernel.Errorf(kernel.CodeUnavailable, "topic", t.Name, "partition %d is being created", p.Index)
+		}
+	}
+	return nil
+}
+
 // write passes an append to the store. r is nil if it has no targets.
 func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion, token uint64) error {
 	switch {
@@ -161,6 +187,8 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 		return rpc.ErrNotLeader
 	case r == nil:
 		return l.store.AppendWithKV(nil, a.Record, a.Puts, a.Key, done, token)
+	case r.err != nil:
+		return r.err
 	case len(a.Names) > 0 && l.inboxes != nil:
 		return l.inboxes.Append(a, r.set, done, token)
 	case a.Transaction.Number != 0:

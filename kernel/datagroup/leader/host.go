@@ -33,7 +33,9 @@ type Config struct {
 	View *metacache.View
 	// Barrier commits a catalog command without effect and returns its revision. It is needed only
 	// when a store reflects a revision that the view does not reach.
-	Barrier  func(context.Context) (revision uint64, err error)
+	Barrier func(context.Context) (revision uint64, err error)
+	// Commit commits catalog ops and returns when the change is complete. Only splits need it.
+	Commit   func(context.Context, ...catalog.Op) error
 	Discards *kernel.Discards
 	Logger   zerolog.Logger
 	Now      func() time.Time // nil means kernel.Now
@@ -70,13 +72,15 @@ type Host struct {
 	onDeadLetters func(*store.DeadLetterBatch)
 	forwarder     Forwarder // may be nil
 	onPut         []func(kernel.Location, []kernel.KV) error
+	onSplit       []func(*catalog.State, *catalog.FinishSplit) []store.KeySelector
 	onIdle        func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error
 	usedAs        func(kernel.ShareGroupAddress) Use // may be nil
 
-	mu       sync.Mutex // acquired before Leader.mu
-	leaders  map[kernel.Location]*Leader
-	advanced chan struct{}            // closed and replaced when revision changes
-	starts   map[uint32]*sync.RWMutex // see startLock
+	mu           sync.Mutex // acquired before Leader.mu
+	leaders      map[kernel.Location]*Leader
+	advanced     chan struct{}            // closed and replaced when revision changes
+	starts       map[uint32]*sync.RWMutex // see startLock
+	splitRetries map[uint32]time.Time     // no earlier than this is a failed split of a group repeated
 }
 
 // NewHost returns a host without leaders.
@@ -90,6 +94,7 @@ func NewHost(cfg Config) *Host {
 	h := &Host{
 		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Replica).HasLease,
 		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
+		splitRetries: make(map[uint32]time.Time),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.deletionLog = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: maxDeletionLogs, Period: time.Minute})

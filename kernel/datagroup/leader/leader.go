@@ -59,7 +59,7 @@ func newLeader(h *Host, loc kernel.Location, replica *store.Replica, term uint64
 
 // run serves until the term ends. What it does first takes the same time for any number of topics.
 func (l *Leader) run() {
-	if l.store.WaitReady(l.ctx) != nil {
+	if l.store.WaitReady(l.ctx) != nil || !l.finishSplit() {
 		return
 	}
 	h := l.host
@@ -83,6 +83,9 @@ func (l *Leader) run() {
 	start.Unlock()
 	h.workers.Go(l.collectClaims)
 	h.workers.Go(l.forgetProducers)
+	if l.location.Process == 0 {
+		h.workers.Go(l.runSplits)
+	}
 	if h.forwarder != nil {
 		h.workers.Go(l.forwarding.run)
 	}

@@ -36,6 +36,9 @@ func (l *Leader) openPartition(ctx context.Context, id datagroup.Partition, revi
 	if !ok {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.Topic.String(), "no such topic")
 	}
+	if err := l.checkMoved(id); err != nil {
+		return nil, err
+	}
 	p, err := l.store.PartitionOf(id.Topic, id.Index)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", topic.Name, "partition %d does not exist", id.Index)

@@ -52,6 +52,9 @@ func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, re
 		return store.ShareGroupInfo{}, err
 	}
 	info, ok := l.store.ShareGroupByName(topic, name)
+	if t, exists := l.host.cfg.View.State().TopicByID(topic); !ok && exists && !t.StoredAt(l.location) {
+		return info, rpc.ErrMoved
+	}
 	if !ok {
 		return info, kernel.Errorf(kernel.CodeNotFound, "group", name, "the share group does not exist")
 	}

@@ -32,6 +32,8 @@ type Backup struct {
 	// Missing names the segment files that a single node has already lost, unless an operator
 	// has accepted that.
 	Missing []string
+	// Split is the new group of the last split that the backup may contain, or 0.
+	Split uint32
 
 	group *Replica
 	hold  *snapshot.Hold
@@ -92,7 +94,23 @@ func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
 		return nil, err
 	}
 	b.Last = max(b.Last, rep.Raft().CommitIndex()) // includes the commands that made the listed segments remote
+	if err := b.findSplit(); err != nil {
+		b.Close()
+		return nil, err
+	}
 	return b, nil
+}
+
+// findSplit sets Split. The last entries may not be applied yet.
+func (b *Backup) findSplit() error {
+	applied := b.group.Raft().AppliedIndex()
+	b.Split, _, _ = b.group.LastSplit()
+	return b.group.Raft().Entries(max(applied+1, b.First), b.Last, func(l *raft.Log) error {
+		if l.Type == raft.LogCommand {
+			b.Split = max(b.Split, fsm.SplitGroup(l.Data))
+		}
+		return nil
+	})
 }
 
 // list names the files.

@@ -69,6 +69,10 @@ type Config struct {
 	// Hold returns an error while publishes are to be refused, for a reason outside
 	// the replica. It is called for each publish, and must not block. May be nil.
 	Hold func() error
+	// CreateReplica creates the node's replica of a group that is split off. It calls write with an empty
+	// directory and log, unless the node has or had a replica of that group. After an error or a crash,
+	// the replica must be complete or absent. Only a group that is split needs it.
+	CreateReplica func(group uint32, write func(dir string, log *wal.Group) error) error
 	// OnLead reports leadership changes in order, after the replica starts or stops serving.
 	// It must not block, and may be nil.
 	OnLead func(raftgroup.Leadership)

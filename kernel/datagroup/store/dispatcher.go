@@ -113,6 +113,8 @@ func (s *shard) handle(e *event) {
 		s.applyLimits(sh, e.Limits)
 	case fsm.EventGroupDropped:
 		s.dropShare(sh)
+	case fsm.EventPartitionLeft:
+		s.dropPartition(p)
 	case fsm.EventTopicDropped:
 		s.dropTopic(t)
 	case fsm.EventBound, fsm.EventUnbound, fsm.EventForgotten:

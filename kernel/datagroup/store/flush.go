@@ -13,6 +13,7 @@ import (
 // newSnapshotWriter connects a snapshot writer to the group.
 func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files) *snapshot.Writer {
 	return snapshot.NewWriter(snapshot.Config{
+		FS: rep.cfg.FS, NodeID: rep.cfg.Raft.NodeID, Create: rep.cfg.CreateReplica,
 		Machine: rep.fsm, Store: store, Keys: rep.kv, Fetcher: rep.fetcher, FlushBytes: rep.limits.FlushBytes,
 		Metrics: &rep.metrics.snapshotMetrics, Logger: rep.cfg.Logger,
 		Now: rep.clock.mono, Alone: rep.alone, Sending: rep.sent.Any,

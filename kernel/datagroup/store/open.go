@@ -59,7 +59,7 @@ func Open(cfg Config) (*Replica, error) {
 // it has no log.
 func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error) {
 	var none checkpoint.Meta
-	store, err := checkpoint.Open(cfg.FS, path.Join(cfg.Dir, "checkpoints"))
+	store, err := checkpoint.Open(cfg.FS, path.Join(cfg.Dir, snapshot.CheckpointDir))
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
@@ -94,7 +94,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	open := func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
 		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, SoleReplica: alone, Retained: kept[:len(kept)-1], Remote: remote}
-		return log.Open(cfg.FS, path.Join(cfg.Dir, "segments"), opts, newest)
+		return log.Open(cfg.FS, path.Join(cfg.Dir, snapshot.SegmentDir), opts, newest)
 	}
 	records, err := open(sole, snapshot.Manifests(kept)...)
 	if err != nil {

@@ -267,15 +267,20 @@ func (p *proposer) take() *pendingEntry {
 		p.open = p.newEntry()
 		p.lapsed = false
 	}
+	p.start(d, p.term)
+	return d
+}
+
+// start marks an entry of a term as in flight. The caller holds mu.
+func (p *proposer) start(d *pendingEntry, term uint64) {
 	p.counter++
 	f := d.proposal
 	f.counter = p.counter
-	f.term = p.term
+	f.term = term
 	f.proposedAt = p.clock.mono()
 	f.settles = append(f.settles, d.settles...)
 	p.proposals = append(p.proposals, f)
 	p.running++
-	return d
 }
 
 // send encodes and proposes an entry. The caller holds sendMu.

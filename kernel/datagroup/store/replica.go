@@ -40,6 +40,7 @@ type Replica struct {
 	kv          *kvstate.State
 	fetcher     *repair.Fetcher // nil for an in-memory group
 	tier        *tier.Manager   // nil without Config.Bucket
+	tierHeld    atomic.Bool     // see PrepareSplit
 	sent        repair.SentCheckpoints
 	leadership  leadershipState
 	sole        bool                            // sole member at startup; see alone
@@ -80,7 +81,7 @@ func newReplica(cfg Config) *Replica {
 		rep.shards = append(rep.shards, s)
 	}
 	rep.fsm = fsm.New(fsm.Config{
-		Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
+		Group: cfg.ID, Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
 		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail, Account: cfg.Account,
 	})
 	for _, s := range rep.shards {
@@ -110,6 +111,7 @@ func newReplica(cfg Config) *Replica {
 // onLead begins to serve: everything committed before term has been applied.
 func (rep *Replica) onLead(term uint64) {
 	rep.onUnlead()
+	rep.tierHeld.Store(false)
 	rep.clock.notBefore(rep.fsm.Latest())
 	rep.setLeading(term)
 	rep.disk.led()

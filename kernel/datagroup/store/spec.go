@@ -3,6 +3,7 @@ package store
 import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 )
 
 // These types are documented in the internal packages that define them.
@@ -15,5 +16,8 @@ type (
 	TopicInfo      = fsm.TopicInfo      // describes a topic in listings
 	ShareGroupInfo = fsm.ShareGroupInfo // describes a share group in listings
 	Mark           = fsm.Mark           // durable flags on a share group, defined by the caller
+	Split          = fsm.Split          // describes a split; see PrepareSplit
+	SplitTopic     = fsm.SplitTopic     // is a topic that the new group of a split gets
+	KeySelector    = kvstate.Selector   // selects keys that leave in a split
 	SessionUpdate  = fsm.SessionUpdate  // changes of a session's packet IDs
 )

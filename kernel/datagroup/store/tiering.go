@@ -80,7 +80,7 @@ func (t tierReplica) Adopted()      { t.rep.fsm.Repaired() }
 func (t tierReplica) Now() time.Time { return time.UnixMilli(t.rep.clock.wall()) }
 
 func (t tierReplica) Term() uint64 {
-	if t.rep.Ready() != nil {
+	if t.rep.Ready() != nil || t.rep.tierHeld.Load() {
 		return 0
 	}
 	return t.rep.leading.Load()
@@ -118,6 +118,9 @@ func (t tierReplica) Policy(id uint64) tier.Policy {
 }
 
 func (t tierReplica) AddRemote(ctx context.Context, term uint64, r log.RemoteSegment) error {
+	if t.rep.tierHeld.Load() {
+		return tier.ErrNotLeader
+	}
 	return t.commit(ctx, term, fsm.AddRemoteCommand(r))
 }
 

@@ -23,10 +23,13 @@ type inbox struct {
 
 func (s *Service) inboxOf(t *routing.Topic) *inbox {
 	v, ok := s.inboxes.Load(t.ID)
-	if !ok {
-		v, _ = s.inboxes.LoadOrStore(t.ID, &inbox{target: s.newTarget(t.Location, t.Created, datagroup.Partition{Topic: t.ID})})
+	if ok && v.(*inbox).set.Copies == len(t.Copies) {
+		return v.(*inbox)
 	}
-	return v.(*inbox)
+	in := &inbox{target: s.newTarget(t.Location, t.Created, datagroup.Partition{Topic: t.ID})}
+	in.set.Copies = len(t.Copies)
+	s.inboxes.Store(t.ID, in)
+	return in
 }
 
 // appendInboxes appends a target for each inbox topic. names must be immutable.

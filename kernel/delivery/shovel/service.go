@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
@@ -88,6 +89,7 @@ func New(cfg Config) *Service {
 	s.unwatch = cfg.View.Watch(s.watch)
 	s.uses.load(cfg.View)
 	cfg.Host.OnUse(s.uses.of)
+	cfg.Host.OnSplit(s.leavingKeys)
 	return s
 }
 
@@ -161,6 +163,20 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 			New: func(l *leader.Leader) leader.Worker { return newShovelTask(s, spec, l) },
 		})
 	}
+}
+
+// leavingKeys selects the progress of the shovels whose sources leave in a split; see locate.
+func (s *Service) leavingKeys(state *catalog.State, change *catalog.FinishSplit) (keys []store.KeySelector) {
+	after, _, err := state.Apply([]catalog.Op{*change})
+	if err != nil {
+		return nil
+	}
+	for _, spec := range s.specs(state, topology.ShovelPrefix) {
+		if locate(after, spec).Group == change.Split.Group {
+			keys = append(keys, store.KeySelector{Prefix: []byte(progressPrefix), Name: []byte(spec.ID)})
+		}
+	}
+	return keys
 }
 
 // sweepPause is the delay of sweepProgress after a change of the shovels.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,6 +32,8 @@ const (
 	backupBarrier = 5 * time.Minute
 	// openAttempts is how often a backup tries to open the data groups between two transactions.
 	openAttempts = 3
+	// splitPause is the delay before the data groups are opened again after a split.
+	splitPause = 200 * time.Millisecond
 )
 
 // Request describes a backup. It has one destination: Archive, Bucket or else Dir.
@@ -206,21 +209,12 @@ func (b *job) prepare() (err error) {
 func (b *job) run() error {
 	ctx, cancel := context.WithTimeout(b.ctx, backupBarrier)
 	defer cancel()
-	if err := b.awaitCatalog(ctx); err != nil {
-		return err
-	}
-	var ids []uint32
-	b.node.Catalog.State().DataGroups(func(g *catalog.DataGroup) {
-		if g.Ready {
-			ids = append(ids, g.ID)
-		}
-	})
-	replicas, err := b.openBetweenCommits(ctx, ids)
+	ids, replicas, err := b.openBetweenSplits(ctx)
 	if err != nil {
 		return err
 	}
 	defer closeAll(replicas)
-	if err := b.log(ctx, ids, replicas); err != nil {
+	if err := b.log(ids, replicas); err != nil {
 		return err
 	}
 	created, err := b.createdFiles()
@@ -256,6 +250,54 @@ func (b *job) run() error {
 		return err
 	}
 	return b.to.commit(encoded)
+}
+
+// openBetweenSplits opens the data groups and exports the catalog. It repeats that until each split is in
+// all of them or in none, because the records that leave would otherwise be in no group of the backup.
+func (b *job) openBetweenSplits(ctx context.Context) (ids []uint32, _ []replica, _ error) {
+	for {
+		if err := b.awaitCatalog(ctx); err != nil {
+			return nil, nil, err
+		}
+		before := b.node.Catalog.State()
+		ids = nil
+		before.DataGroups(func(g *catalog.DataGroup) {
+			if g.Ready {
+				ids = append(ids, g.ID)
+			}
+		})
+		replicas, err := b.openBetweenCommits(ctx, ids)
+		if err != nil {
+			return nil, nil, err
+		}
+		if err := b.catalog(ctx); err != nil {
+			closeAll(replicas)
+			return nil, nil, err
+		}
+		split := slices.ContainsFunc(replicas, func(r replica) bool { return r.header().Split != 0 && !before.SplitDone(r.header().Split) })
+		b.node.Catalog.State().DataGroups(func(g *catalog.DataGroup) { split = split || g.Source != 0 && !before.SplitDone(g.ID) })
+		if !split {
+			return ids, replicas, nil
+		}
+		closeAll(replicas)
+		if err := b.discardCatalog(); err != nil {
+			return nil, nil, err
+		}
+		if !kernel.Sleep(ctx, splitPause) {
+			return nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "a data group is being split; try again")
+		}
+	}
+}
+
+// discardCatalog undoes catalog.
+func (b *job) discardCatalog() error {
+	b.manifest.Groups = nil
+	dir := path.Join(b.scratch, datadir.CatalogDir)
+	names, err := b.fs.List(dir)
+	for _, name := range names {
+		err = errors.Join(err, b.fs.Remove(path.Join(dir, name)))
+	}
+	return err
 }
 
 // openBetweenCommits opens the data groups while no transaction commits, so that the backup has
@@ -414,8 +456,8 @@ const tailBatch = 1 << 20
 
 // log writes the backup's WAL: each data group's entries after its checkpoint, and all
 // groups' terms. It is not rate-limited, because the replicas cannot truncate their logs
-// meanwhile. It also exports the catalog.
-func (b *job) log(ctx context.Context, ids []uint32, replicas []replica) error {
+// meanwhile.
+func (b *job) log(ids []uint32, replicas []replica) error {
 	dir := path.Join(b.scratch, datadir.WALDir)
 	w, err := wal.Open(b.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoPrecreate: true})
 	if err != nil {
@@ -425,9 +467,6 @@ func (b *job) log(ctx context.Context, ids []uint32, replicas []replica) error {
 		if err == nil {
 			err = b.tail(w.Group(ids[i]), r)
 		}
-	}
-	if err == nil {
-		err = b.catalog(ctx)
 	}
 	if err == nil {
 		err = raftgroup.Begin(w.Group(metasvc.CatalogGroup), b.node.Catalog.Raft().Term())

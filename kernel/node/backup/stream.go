@@ -41,7 +41,7 @@ func openLocal(ctx context.Context, fsys vfs.FS, store *store.Replica, index uin
 	if err != nil {
 		return nil, err
 	}
-	r := &localReplica{data, &backuppb.Header{Checkpoint: data.Checkpoint.Index, Last: data.Last, Term: store.Raft().Term(), Missing: data.Missing}}
+	r := &localReplica{data, &backuppb.Header{Checkpoint: data.Checkpoint.Index, Last: data.Last, Term: store.Raft().Term(), Missing: data.Missing, Split: data.Split}}
 	for _, f := range data.Files {
 		size := f.Size
 		if f.Key == "" {

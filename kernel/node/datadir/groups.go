@@ -85,23 +85,62 @@ type dropMark struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 	Epoch uint32 `json:"epoch"`
+	// Unfinished marks a replica that CreateGroup is writing. It was never open, so nothing is retired.
+	Unfinished bool `json:"unfinished,omitempty"`
+}
+
+func (m dropMark) retire(log *wal.Group) error {
+	if m.Unfinished {
+		return nil
+	}
+	if err := raftgroup.Retire(log, m.Term, m.Index); err != nil {
+		return err
+	}
+	return raftgroup.SetEpoch(log, m.Epoch)
 }
 
 // DropGroup deletes the log and the files of a closed replica, and passes term and index to
 // raftgroup.Retire. After a crash or an error, either nothing has changed or FinishDrop
 // completes the deletion.
 func DropGroup(fsys vfs.FS, dir string, log *wal.Group, epoch uint32, term, index uint64) error {
-	data, err := json.Marshal(dropMark{term, index, epoch})
-	if err == nil {
-		err = vfs.ReplaceFile(fsys, path.Join(dir, GroupDir(log.ID())+dropSuffix), data)
-	}
-	if err != nil {
+	if err := writeDropMark(fsys, dir, log.ID(), dropMark{Term: term, Index: index, Epoch: epoch}); err != nil {
 		return fmt.Errorf("delete the replica of data group %d: %w", log.ID(), err)
 	}
 	return FinishDrop(fsys, dir, log)
 }
 
-// FinishDrop completes an interrupted DropGroup, if there is one.
+func writeDropMark(fsys vfs.FS, dir string, id uint32, mark dropMark) error {
+	data, err := json.Marshal(mark)
+	if err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(fsys, path.Join(dir, GroupDir(id)+dropSuffix), data)
+}
+
+// CreateGroup creates the replica of a group that is split off, by calling write with its directory. It
+// does nothing if the node has or had a replica: one that has voted must not be replaced. The replica
+// must not be open. After a crash or an error, either it is complete or FinishDrop removes it.
+func CreateGroup(fsys vfs.FS, dir string, log *wal.Group, write func(dir string, log *wal.Group) error) error {
+	if err := FinishDrop(fsys, dir, log); err != nil {
+		return err
+	}
+	if term, index := raftgroup.Retired(log); term > 0 || index > 0 {
+		return fsys.SyncDir(dir) // an earlier call may have failed to
+	}
+	if err := writeDropMark(fsys, dir, log.ID(), dropMark{Unfinished: true}); err != nil {
+		return err
+	}
+	groupDir := path.Join(dir, GroupDir(log.ID()))
+	if err := write(groupDir, log); err != nil {
+		return err
+	}
+	if err := fsys.Remove(groupDir + dropSuffix); err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
+}
+
+// FinishDrop completes an interrupted DropGroup, and removes what an interrupted CreateGroup has left.
 func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	name := path.Join(dir, GroupDir(log.ID())+dropSuffix)
 	f, err := fsys.Open(name)
@@ -114,8 +153,7 @@ func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	err = errors.Join(json.NewDecoder(io.NewSectionReader(f, 0, maxNodeFile)).Decode(&mark), f.Close())
 	for _, step := range []func() error{
 		func() error { return eraseGroup(fsys, dir, log) },
-		func() error { return raftgroup.Retire(log, mark.Term, mark.Index) },
-		func() error { return raftgroup.SetEpoch(log, mark.Epoch) },
+		func() error { return mark.retire(log) },
 		func() error { return fsys.Remove(name) },
 		func() error { return fsys.SyncDir(dir) },
 	} {

@@ -11,7 +11,7 @@ import (
 )
 
 // SlotCount is the number of slots into which a tenant's MQTT client IDs are divided.
-const SlotCount = 256
+const SlotCount = catalog.SlotCount
 
 // slotSize is the length of one slot in Slots.
 const slotSize = catalog.SlotSize
@@ -32,17 +32,15 @@ func NewSlots(groups []uint32) Slots {
 	return s
 }
 
-func slotsKey(tenant string) string { return catalog.SlotsPrefix + tenant }
-
 // SlotsOf returns a tenant's slots, which must not be modified.
 func SlotsOf(s *catalog.State, tenant string) Slots {
-	value, _ := s.Value(slotsKey(tenant))
+	value, _ := s.Value(catalog.SlotsKey(tenant))
 	return value
 }
 
 // SetSlots returns the operation that stores a tenant's slots. Nil deletes them.
 func SetSlots(tenant string, s Slots) catalog.Op {
-	return catalog.PutValue{Key: slotsKey(tenant), Value: s}
+	return catalog.PutValue{Key: catalog.SlotsKey(tenant), Value: s}
 }
 
 // Group returns the data group of a slot.

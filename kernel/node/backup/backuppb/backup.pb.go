@@ -178,6 +178,7 @@ type Header struct {
 	Term          uint64                 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`             // the sender's term
 	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`           // total size of the files
 	Missing       []string               `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`        // segment files that are already lost
+	Split         uint32                 `protobuf:"varint,15,opt,name=split,proto3" json:"split,omitempty"`          // store.Backup.Split
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -245,6 +246,13 @@ func (x *Header) GetMissing() []string {
 		return x.Missing
 	}
 	return nil
+}
+
+func (x *Header) GetSplit() uint32 {
+	if x != nil {
+		return x.Split
+	}
+	return 0
 }
 
 // Entry is a Raft log entry.
@@ -591,7 +599,7 @@ const file_kernel_node_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x04file\x18\x04 \x01(\v2\x14.trivium.backup.FileH\x00R\x04file\x12\x14\n" +
 	"\x04data\x18\x05 \x01(\fH\x00R\x04data\x12\x12\n" +
 	"\x03end\x18\x06 \x01(\bH\x00R\x03endB\x06\n" +
-	"\x04part\"\x80\x01\n" +
+	"\x04part\"\x96\x01\n" +
 	"\x06Header\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\x04R\n" +
@@ -599,7 +607,8 @@ const file_kernel_node_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x18\n" +
-	"\amissing\x18\x05 \x03(\tR\amissing\"Y\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\x12\x14\n" +
+	"\x05split\x18\x0f \x01(\rR\x05split\"Y\n" +
 	"\x05Entry\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +

@@ -2,22 +2,37 @@ package transaction
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // writeMarkers ends a decided transaction in all its partitions, with one call per data group. It
 // returns false if the term ends first.
 func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
 	ctx := c.leader.Context()
+	for c.tryMarkers(k, r) && kernel.Sleep(ctx, viewPoll) {
+	}
+	return ctx.Err() == nil
+}
+
+// viewPoll is the pause while the view lacks a change that another node has seen.
+const viewPoll = 5 * time.Millisecond
+
+// tryMarkers writes the markers where the view has the partitions. It reports whether a split has moved
+// one of them.
+func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
+	ctx := c.leader.Context()
 	state := c.s.cfg.View.State()
 	for slices.ContainsFunc(r.Partitions, func(p *pb.Partition) bool { return p.Revision > state.Revision() }) {
-		if !kernel.Sleep(ctx, 5*time.Millisecond) { // an unknown topic may be a new one
+		if !kernel.Sleep(ctx, viewPoll) { // an unknown topic may be a new one
 			return false
 		}
 		state = c.s.cfg.View.State()
@@ -39,21 +54,26 @@ func (c *coordinator) writeMarkers(k key, r *pb.Record) bool {
 		requests[loc].Partitions = append(requests[loc].Partitions, p.Proto())
 	}
 	var calls sync.WaitGroup
+	var moved atomic.Bool
 	for loc, req := range requests {
-		calls.Go(func() { c.deliverMarkers(k, loc, req) })
+		calls.Go(func() {
+			if errors.Is(c.deliverMarkers(k, loc, req), rpc.ErrMoved) {
+				moved.Store(true)
+			}
+		})
 	}
 	calls.Wait()
-	return ctx.Err() == nil
+	return moved.Load()
 }
 
-// deliverMarkers repeats a call until it succeeds or the term ends.
-func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagrouppb.WriteMarkersRequest) {
+// deliverMarkers repeats a call until it succeeds, a partition has moved or the term ends.
+func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagrouppb.WriteMarkersRequest) error {
 	ctx := c.leader.Context()
 	retry := kernel.Backoff{Min: retryPause, Max: markerWait}
 	for {
 		_, err := c.s.cfg.Groups.Ops(loc).WriteMarkers(ctx, req)
-		if err == nil || !retry.Wait(ctx) {
-			return
+		if err == nil || errors.Is(err, rpc.ErrMoved) || !retry.Wait(ctx) {
+			return err
 		}
 		c.s.abortLog.Warn().Err(err).Str("tenant", k.tenant.name).Str("transactional_id", k.id).Uint32("data_group", loc.Group).
 			Msg("failed to end a transaction in a data group; its consumers and its producer wait")

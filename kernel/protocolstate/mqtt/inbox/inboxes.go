@@ -211,6 +211,9 @@ func (x *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kerne
 	if err != nil {
 		return nil, err
 	}
+	if err := x.checkSlot(b.tenant, req.Options.Session); err != nil {
+		return nil, err
+	}
 	c, err := b.join(req, to)
 	if err != nil {
 		return nil, err

@@ -50,8 +50,9 @@ func (b *box) load() (watermark int64, err error) {
 		return 0, err
 	}
 	value, err := b.store.Get(b.keys.watermark())
-	if value == nil {
-		return 0, err
+	if value == nil { // the log is new, or a split has copied it
+		start, _ := b.partition.Bounds()
+		return start, err
 	}
 	d := decoder{rest: value}
 	watermark = d.int()

@@ -38,6 +38,7 @@ func New(cfg Config) *Service {
 	}
 	s := &Service{cfg: cfg}
 	s.warnings = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 5, Period: time.Minute})
+	cfg.Host.OnSplit(leavingKeys)
 	s.leading = leader.NewTerms(cfg.Host, leader.TermConfig[*Inboxes]{Open: s.open, Run: (*Inboxes).start})
 	return s
 }

@@ -68,9 +68,8 @@ func (c *managerClient) Subscribe(ctx context.Context, req *sessionpb.SubscribeR
 	return c.ManagerClient.Subscribe(ctx, req, opts...)
 }
 
-// attachAtSlot sends req to the manager of the session's slot, and sets h.location and h.manager.
-// They stay valid, because a slot with a session does not move. After an error h.manager is nil if
-// no manager was called.
+// attachAtSlot sends req to the manager of the session's slot, and sets h.attachedAt. After an error
+// that is zero if no manager was called.
 func (h *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
 	cfg := &h.s.cfg
 	t := h.client.Tenant()
@@ -82,10 +81,9 @@ func (h *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest
 			}
 			continue
 		}
-		h.location = location
-		h.manager = h.s.managerAt(location)
+		h.attachedAt = location
 		req.Revision = cfg.View.State().Revision()
-		res, err := h.manager.Attach(ctx, req)
+		res, err := h.s.managerAt(location).Attach(ctx, req)
 		if err != nil || res.MovedAt == 0 {
 			return res, err
 		}

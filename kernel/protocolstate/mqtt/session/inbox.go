@@ -47,7 +47,7 @@ func (h *Session) JoinInbox(ctx context.Context, to kernel.Receiver) (Consumer, 
 	if m := in.joined(); m != nil || in.topic == (kernel.TopicID{}) {
 		return m, nil
 	}
-	target := topology.JoinTarget{Topic: in.topic, Location: h.location, Revision: in.revision}
+	target := topology.JoinTarget{Topic: in.topic, Location: h.location(), Revision: in.revision}
 	opt := kernel.ConsumerOptions{Session: h.clientID, OneCopy: h.oneCopy != nil}
 	for sub := range h.subs.all {
 		if sub.inbox && sub.to == nil { // it is not permitted, and would withhold the only copy

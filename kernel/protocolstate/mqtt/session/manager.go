@@ -186,6 +186,9 @@ func (m *manager) lockHeld(ctx context.Context, h *sessionpb.Holder) (*record, e
 	r, err := m.lock(ctx, nameOf(h))
 	if err == nil && !r.Attachment.Is(h.GetAttachment()) {
 		r.finishLater()
+		if movedAt, _ := m.checkSlot(r.name); movedAt != 0 {
+			return nil, rpc.ErrMoved
+		}
 		return nil, errTakenOver(r.clientID)
 	}
 	return r, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
@@ -12,17 +13,19 @@ import (
 )
 
 // A durable session has QoS 2 state in the data groups that it publishes to or consumes from.
-// Its record lists a group before the group has any, so an attach finds and fences them all.
+// Its record lists a group before the group has any, so an attach finds and fences them all. A split
+// copies the state to the new group, which the source names in its answers from then on.
 
 // packetIDServer implements sessionpb.PacketIDsServer at a data group's leader.
 type packetIDServer struct {
 	sessionpb.UnsafePacketIDsServer
-	store *store.Replica
+	service *Service
+	store   *store.Replica
 }
 
 func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDRequest) (*sessionpb.GroupState, error) {
 	state, err := s.store.FenceSession(ctx, string(req.Session), req.Epoch, req.Since)
-	res := &sessionpb.GroupState{PacketIds: make(map[uint32]uint64, len(state.PacketIDs))}
+	res := &sessionpb.GroupState{PacketIds: make(map[uint32]uint64, len(state.PacketIDs)), Copies: s.store.SessionCopies(string(req.Session))}
 	for id, parts := range state.PacketIDs {
 		res.PacketIds[uint32(id)] = parts
 	}
@@ -32,7 +35,7 @@ func (s packetIDServer) Fence(ctx context.Context, req *sessionpb.PacketIDReques
 	return res, err
 }
 
-func (s packetIDServer) Update(ctx context.Context, req *sessionpb.PacketIDRequest) (*kernelpb.Empty, error) {
+func (s packetIDServer) Update(ctx context.Context, req *sessionpb.PacketIDRequest) (*sessionpb.GroupState, error) {
 	u := store.SessionUpdate{Sequence: req.Sequence}
 	for _, id := range req.Release {
 		u.Release = append(u.Release, uint16(id))
@@ -43,10 +46,16 @@ func (s packetIDServer) Update(ctx context.Context, req *sessionpb.PacketIDReque
 	for _, d := range req.Complete {
 		u.Complete = append(u.Complete, d.ID())
 	}
-	return &kernelpb.Empty{}, s.store.UpdateSession(ctx, string(req.Session), req.Epoch, u)
+	err := s.store.UpdateSession(ctx, string(req.Session), req.Epoch, u)
+	return &sessionpb.GroupState{Copies: s.store.SessionCopies(string(req.Session))}, err
 }
 
 func (s packetIDServer) Forget(ctx context.Context, req *sessionpb.PacketIDRequest) (*kernelpb.Empty, error) {
+	for _, id := range s.store.SessionCopies(string(req.Session)) { // first, because only this state names them
+		if _, err := s.service.packetIDsAt(kernel.Location{Group: id}).Forget(ctx, req); unlessGone(err) != nil {
+			return nil, err
+		}
+	}
 	return &kernelpb.Empty{}, s.store.ForgetSession(ctx, string(req.Session), req.Epoch)
 }
 
@@ -67,8 +76,28 @@ func (m *manager) AddGroup(ctx context.Context, req *sessionpb.AddGroupRequest) 
 	return &kernelpb.Empty{}, err
 }
 
-// fence makes epoch the session's only one in the groups, and returns their QoS 2 state.
-func (r *record) fence(ctx context.Context, epoch uint64, groups []*sessionpb.Location) ([]*sessionpb.GroupState, error) {
+// fence makes epoch the session's only one in the groups and in those that have copies of their state. It
+// returns the QoS 2 state of them all.
+func (r *record) fence(ctx context.Context, epoch uint64, groups []*sessionpb.Location) (all []*sessionpb.GroupState, _ error) {
+	for len(groups) > 0 {
+		states, err := r.fenceEach(ctx, epoch, groups)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, states...)
+		groups = nil
+		for _, state := range states {
+			for _, id := range state.Copies {
+				if !slices.ContainsFunc(all, func(s *sessionpb.GroupState) bool { return s.Group.Group == id }) {
+					groups = append(groups, &sessionpb.Location{Group: id})
+				}
+			}
+		}
+	}
+	return all, nil
+}
+
+func (r *record) fenceEach(ctx context.Context, epoch uint64, groups []*sessionpb.Location) ([]*sessionpb.GroupState, error) {
 	states := make([]*sessionpb.GroupState, len(groups))
 	req := &sessionpb.PacketIDRequest{Session: []byte(r.name.String()), Epoch: epoch, Since: r.Since}
 	return states, forEach(groups, func(i int, l *sessionpb.Location) error {

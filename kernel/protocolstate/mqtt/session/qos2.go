@@ -19,7 +19,8 @@ const addGroupWait = 5 * time.Second
 // For a durable session each target group logs it with the record and drops repeats.
 type qos2 struct {
 	mu     sync.Mutex
-	groups []kernel.Location // fenced with the attachment's epoch
+	groups []kernel.Location            // fenced with the attachment's epoch
+	copies map[kernel.Location][]uint32 // see store.Replica.SessionCopies
 	used   map[uint16]*use
 	rounds uint64 // of updates so far
 	// queued holds the updates for the next round. idle is nil unless a goroutine sends them,
@@ -73,6 +74,7 @@ func (h *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
 	}
 	for _, g := range res.Groups {
 		q.groups = append(q.groups, g.Group.Kernel())
+		q.noteCopies(g.Group.Kernel(), g.Copies)
 		for id, parts := range g.PacketIds {
 			u := find(id)
 			u.groups = append(u.groups, useGroup{location: g.Group.Kernel(), stored: parts})
@@ -130,7 +132,7 @@ func (h *Session) addGroup(ctx context.Context, l kernel.Location) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, addGroupWait)
 	defer cancel()
-	_, err := h.manager.AddGroup(ctx, &sessionpb.AddGroupRequest{Holder: h.holder, Group: sessionpb.NewLocation(l)})
+	_, err := callManager(ctx, h, sessionpb.ManagerClient.AddGroup, &sessionpb.AddGroupRequest{Holder: h.holder, Group: sessionpb.NewLocation(l)})
 	if kernel.Unserved(err) {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err) // nothing depends on the group yet
 	}
@@ -218,7 +220,7 @@ func (u *use) Key(l kernel.Location, inbox bool) (key kernel.IdempotencyKey, ski
 	if !h.durable || l.Process != 0 {
 		return key, false, nil
 	}
-	if err := h.addGroup(h.s.ctx, l); err != nil {
+	if err := u.addGroupFor(l); err != nil {
 		return key, false, err
 	}
 	i := slices.IndexFunc(u.groups, func(g useGroup) bool { return g.location == l })
@@ -347,7 +349,10 @@ func (h *Session) sendUpdates() {
 			return
 		}
 		q.mu.Unlock()
-		err := h.sendRound(round)
+		again, err := h.sendRound(round)
+		for again && err == nil {
+			again, err = h.sendRound(round)
+		}
 		for _, u := range round {
 			q.mu.Lock()
 			for i := 0; i < len(u.release) && err == nil; i++ {
@@ -361,11 +366,12 @@ func (h *Session) sendUpdates() {
 	}
 }
 
-func (h *Session) sendRound(round []update) error {
-	home := h.location
+// sendRound reports whether the round must be repeated, because a split has made a copy that it missed.
+func (h *Session) sendRound(round []update) (again bool, _ error) {
+	home := h.location()
 	if slices.ContainsFunc(round, func(u update) bool { return u.reserve != nil }) {
 		if err := h.addGroup(h.s.ctx, home); err != nil {
-			return err
+			return false, err
 		}
 	}
 	var groups []kernel.Location
@@ -382,21 +388,25 @@ func (h *Session) sendRound(round []update) error {
 		for _, use := range u.release {
 			// A repeated PUBREL must not free the ID again after PUBCOMP has let the client reuse it.
 			for i := 0; i < len(use.groups) && h.qos2.used[use.packetID] == use; i++ {
-				req := at(use.groups[i].location)
-				req.Release = append(req.Release, uint32(use.packetID))
+				h.qos2.withCopies(use.groups[i].location, func(l kernel.Location) {
+					at(l).Release = append(at(l).Release, uint32(use.packetID))
+				})
 			}
 		}
 		if u.reserve != nil {
 			at(home).Reserve = append(at(home).Reserve, u.reserve...)
 		}
 		for i := 0; i < len(h.qos2.groups) && u.complete != nil; i++ {
-			req := at(h.qos2.groups[i])
-			req.Complete = append(req.Complete, u.complete...)
+			h.qos2.withCopies(h.qos2.groups[i], func(l kernel.Location) { at(l).Complete = append(at(l).Complete, u.complete...) })
 		}
 	}
 	h.qos2.mu.Unlock()
-	return forEach(groups, func(_ int, l kernel.Location) error {
-		_, err := h.s.packetIDsAt(l).Update(h.s.ctx, requests[l])
+	err := forEach(groups, func(_ int, l kernel.Location) error {
+		state, err := h.s.packetIDsAt(l).Update(h.s.ctx, requests[l])
+		h.qos2.mu.Lock()
+		defer h.qos2.mu.Unlock()
+		again = h.qos2.noteCopies(l, state.GetCopies()) || again
 		return unlessGone(err)
 	})
+	return again, err
 }

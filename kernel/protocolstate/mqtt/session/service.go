@@ -141,6 +141,7 @@ func New(cfg Config) *Service {
 	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
 		cfg.Router.Register(ctx, kernel.Location{Process: id}, &sessionpb.Peer_ServiceDesc, peer{Service: s})
 	})
+	cfg.Host.OnSplit(leavingKeys)
 	leader.NewTerms(cfg.Host, leader.TermConfig[struct{}]{InMemory: true, Open: s.servePacketIDs})
 	s.managers = leader.NewTerms(cfg.Host, leader.TermConfig[*manager]{Open: s.newManager, Run: (*manager).run})
 	return s
@@ -164,7 +165,7 @@ func (s *Service) Close() {
 }
 
 func (s *Service) servePacketIDs(ctx context.Context, l *leader.Leader) struct{} {
-	s.cfg.Router.Register(ctx, l.Location(), &sessionpb.PacketIDs_ServiceDesc, packetIDServer{store: l.Store()})
+	s.cfg.Router.Register(ctx, l.Location(), &sessionpb.PacketIDs_ServiceDesc, packetIDServer{service: s, store: l.Store()})
 	return struct{}{}
 }
 

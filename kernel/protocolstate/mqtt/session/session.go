@@ -36,17 +36,16 @@ type Request struct {
 // Session is an attachment to a client ID's session. It is safe for concurrent use.
 type Session struct {
 	name
-	s         *Service
-	client    *topology.Client
-	consumers *consume.Set // of the connection
-	manager   sessionpb.ManagerClient
-	location  kernel.Location // the data group of the session's slot
-	holder    *sessionpb.Holder
-	expiry    time.Duration
-	epoch     uint64
-	logName   string // kernel.SessionName
-	durable   bool
-	willTopic string // set only for an external identity, whose grant may be renewed
+	s          *Service
+	client     *topology.Client
+	consumers  *consume.Set    // of the connection
+	attachedAt kernel.Location // the data group that was asked to attach it; see location
+	holder     *sessionpb.Holder
+	expiry     time.Duration
+	epoch      uint64
+	logName    string // kernel.SessionName
+	durable    bool
+	willTopic  string // set only for an external identity, whose grant may be renewed
 
 	onTakeover func()      // may be nil
 	taken      atomic.Bool // onTakeover was called
@@ -130,7 +129,7 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 		Clean: req.Clean, Expiry: int64(req.Expiry), Will: will, Version: c.Info().Version,
 	})
 	if err != nil {
-		if kernel.Unserved(err) && h.manager != nil { // an attempt may have succeeded
+		if kernel.Unserved(err) && h.attachedAt != (kernel.Location{}) { // an attempt may have succeeded
 			go h.Detach(Ending{Expiry: req.Expiry, DropWill: true})
 		} else {
 			h.release()
@@ -241,7 +240,7 @@ func (h *Session) Detach(e Ending) {
 		growStack()
 		_ = await(ctx, updated) // the next attachment repeats updates that it fences
 		for h.s.ctx.Err() == nil && !h.client.Tenant().Dropped() {
-			_, err := h.manager.Detach(h.s.ctx, req)
+			_, err := callManager(h.s.ctx, h, sessionpb.ManagerClient.Detach, req)
 			if err == nil || kernel.CodeOf(err) == kernel.CodeFenced {
 				return
 			}

@@ -346,7 +346,7 @@ func (h *Session) store(ctx context.Context, round []change) error {
 	for _, c := range round {
 		req.Subscriptions = append(req.Subscriptions, h.stored(c.next))
 	}
-	res, err := h.manager.Subscribe(ctx, req)
+	res, err := callManager(ctx, h, sessionpb.ManagerClient.Subscribe, req)
 	if mustDetach(err) {
 		return err
 	}
@@ -387,7 +387,7 @@ func (h *Session) join(ctx context.Context, c change) error {
 	case c.old != nil:
 		return h.store(ctx, []change{{next: c.old, out: &Subscribed{}}})
 	}
-	_, err = h.manager.Unsubscribe(ctx, &sessionpb.SubscribeRequest{Holder: h.holder, Subscriptions: []*sessionpb.Subscription{h.stored(sub)}})
+	_, err = callManager(ctx, h, sessionpb.ManagerClient.Unsubscribe, &sessionpb.SubscribeRequest{Holder: h.holder, Subscriptions: []*sessionpb.Subscription{h.stored(sub)}})
 	return err
 }
 
@@ -463,7 +463,7 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 		h.drain(h.stopFeed(sub))
 	}
 	if len(req.Subscriptions) > 0 {
-		_, err = h.manager.Unsubscribe(ctx, req)
+		_, err = callManager(ctx, h, sessionpb.ManagerClient.Unsubscribe, req)
 	}
 	return existed, err
 }

@@ -27,7 +27,7 @@ func (h *Session) RenewWill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = h.manager.RenewWill(ctx, &sessionpb.RenewWillRequest{Holder: h.holder, Subject: subject})
+	_, err = callManager(ctx, h, sessionpb.ManagerClient.RenewWill, &sessionpb.RenewWillRequest{Holder: h.holder, Subject: subject})
 	return err
 }
 

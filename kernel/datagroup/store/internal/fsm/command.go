@@ -30,6 +30,7 @@ const (
 	cmdMerge            = 15
 	cmdCompact          = 16 // one step of compaction by key or by offset
 
+	cmdSplit       = 17 // divide the state between this group and a new one
 	cmdUpdate      = 20 // change a session's packet IDs
 	cmdQoS2        = 21 // change outbound QoS 2 deliveries
 	cmdFence       = 22 // raise a session's epoch
@@ -222,6 +223,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		m.compact(d)
 	case cmdMerge:
 		m.merge(d)
+	case cmdSplit:
+		res = m.requestSplit(d)
 	case cmdAddRemote:
 		m.addRemote(d)
 	case cmdForgetRemote:

@@ -28,21 +28,22 @@ type EventKind uint8
 
 // The kinds of events. The comments name the fields that are set, besides Topic.
 const (
-	EventExtended     EventKind = iota + 1 // Partition has grown; records with their own expiry lie below Offset
-	EventSettled                           // Data settles records of Group on Partition
-	EventTrimmed                           // Partition starts at Offset
-	EventPartition                         // Partition was created
-	EventGroup                             // Group was created
-	EventWindow                            // Group has a new Window on Partition
-	EventOwner                             // Group is an Owner or not
-	EventRetention                         // Partition has a new Retention
-	EventLimits                            // Group has new Limits
-	EventGroupDropped                      // Group was deleted
-	EventTopicDropped                      // Topic was deleted, after its groups
-	EventBound                             // Offset of Partition in Group is bound to Session under QoS2ID
-	EventUnbound                           // Offset of Partition in Group is no longer bound
-	EventForgotten                         // Session ended and has no bound records in Group
-	EventOutcomes                          // Partition has new Outcomes; Offset must be subtracted from Topic.Unstable
+	EventExtended      EventKind = iota + 1 // Partition has grown; records with their own expiry lie below Offset
+	EventSettled                            // Data settles records of Group on Partition
+	EventTrimmed                            // Partition starts at Offset
+	EventPartition                          // Partition was created
+	EventGroup                              // Group was created
+	EventWindow                             // Group has a new Window on Partition
+	EventOwner                              // Group is an Owner or not
+	EventRetention                          // Partition has a new Retention
+	EventLimits                             // Group has new Limits
+	EventGroupDropped                       // Group was deleted
+	EventTopicDropped                       // Topic was deleted, after its groups
+	EventPartitionLeft                      // Partition belongs to another data group; its topic stays
+	EventBound                              // Offset of Partition in Group is bound to Session under QoS2ID
+	EventUnbound                            // Offset of Partition in Group is no longer bound
+	EventForgotten                          // Session ended and has no bound records in Group
+	EventOutcomes                           // Partition has new Outcomes; Offset must be subtracted from Topic.Unstable
 
 	// These have no Topic.
 	EventFlush // the shard must call Job.AddWindows

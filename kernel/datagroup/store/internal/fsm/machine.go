@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -18,6 +19,7 @@ import (
 
 // Config connects a Machine to its data group.
 type Config struct {
+	Group      uint32 // ID of the data group
 	Dispatcher Dispatcher
 	Proposer   Proposer
 	Completer  Completer
@@ -71,6 +73,8 @@ type Machine struct {
 	flushDue      bool // requested by the current entry
 	mergeDue      *dueMerge
 	compactDue    *log.CompactionStep
+	splitDue      *storepb.Split // requested by the current entry
+	split         *storepb.Split // the last one, or nil; never modified
 	broken        bool
 
 	// State of the running Apply.
@@ -168,7 +172,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	if err != nil {
 		return err
 	}
-	if !m.admitSenders() {
+	if !m.admitSenders() || m.precedesSplit() {
 		if m.proposal != nil {
 			m.Proposer.Reject(m.proposal)
 			m.complete()

@@ -23,6 +23,7 @@ type packetIDTable struct {
 	sequence   uint64                   // of its last SessionUpdate
 	used       map[uint16]uint64        // see Machine.PacketIDs
 	deliveries map[uint16]*qos2Delivery // by packet ID
+	copies     []uint32                 // the groups that splits have given a copy of the table
 }
 
 // packetIDTables maps session names to their tables. A table lasts until its session is

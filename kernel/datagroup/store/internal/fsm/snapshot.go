@@ -23,8 +23,10 @@ import (
 const (
 	partSenders       = 10
 	partProducerTimes = 11
+	partSplit         = 12
 	partInboundQoS2   = 20
 	partOutboundQoS2  = 21
+	partQoS2Copies    = 22
 	partTransactions  = 30
 	partIDs           = 40
 )
@@ -103,8 +105,14 @@ func (m *Machine) Snapshot() *Snapshot {
 	if times != nil {
 		f.tail = codec.AppendBytes(append(f.tail, partProducerTimes), times)
 	}
+	if m.split != nil {
+		f.tail = codec.AppendBytes(append(f.tail, partSplit), appendMessage(nil, m.split))
+	}
 	f.tail = codec.AppendBytes(append(f.tail, partInboundQoS2), m.packetIDs.appendTo(nil))
 	f.tail = codec.AppendBytes(append(f.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
+	if copies := m.packetIDs.appendCopies(nil); copies != nil {
+		f.tail = codec.AppendBytes(append(f.tail, partQoS2Copies), copies)
+	}
 	f.transactions = m.snapshotTransactions()
 	f.ids = m.ids.Snapshot()
 	return f
@@ -253,6 +261,7 @@ func (m *Machine) Clear() {
 	}
 	clear(m.packetIDs)
 	m.senders = dedup.Senders{}
+	m.split = nil
 	m.sinceFlush.Store(0)
 	m.nextFlush = m.FlushBytes
 }
@@ -264,6 +273,17 @@ func (m *Machine) Load(sv *snapshot.State) error {
 	if sv.Tables == nil {
 		return nil // nothing was ever saved
 	}
+	if err := m.load(sv); err != nil {
+		return err
+	}
+	if m.split != nil && !m.split.Divided {
+		m.divide()
+	}
+	m.post()
+	return nil
+}
+
+func (m *Machine) load(sv *snapshot.State) error {
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
 	d := entry.NewDecoder(sv.Tables)
@@ -291,7 +311,6 @@ func (m *Machine) Load(sv *snapshot.State) error {
 		}
 		m.addWindow(g, p, w)
 	}
-	m.post()
 	return nil
 }
 
@@ -380,6 +399,10 @@ func (m *Machine) decodeParts(d *entry.Decoder) {
 			m.senders.Decode(part)
 		case partProducerTimes:
 			m.producers.DecodeTimes(part)
+		case partSplit:
+			m.split = decodeSplit(part)
+		case partQoS2Copies:
+			m.packetIDs.decodeCopies(part)
 		case partInboundQoS2:
 			m.packetIDs.decode(part)
 		case partOutboundQoS2:

@@ -122,9 +122,17 @@ func (m *Machine) beginFlush() {
 	if m.storage.Writer == nil {
 		return
 	}
+	if m.splitDue != nil {
+		m.split = m.splitDue
+	}
 	job := m.storage.Writer.NewFlush(m.entry.Index, bytes, m.log.BeginFlush(m.entry.Index), m.Snapshot(), m.Dispatcher.Shards())
 	m.Dispatcher.Notify(Event{Kind: EventFlush, Job: job})
 	m.Completer.AddCall(job.Reached)
+	if m.splitDue != nil {
+		job.SetSplit(splitFiles(m.splitDue))
+		m.splitDue = nil
+		m.divide()
+	}
 }
 
 // startMerge queues the segment or key compaction that this entry has planned. It passes

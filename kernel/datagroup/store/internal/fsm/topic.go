@@ -103,17 +103,22 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 	t.groups = nil
 	m.table.mu.Unlock()
 	for _, p := range t.parts {
-		delete(m.transactional, p.ID)
-		delete(m.forwarding, p.ID)
-		m.ids.Drop(p.ID)
-		m.producers.Drop(p.ID)
-		m.log.Drop(uint64(p.ID))
-		m.Proposer.Forget(p.ID)
+		m.releasePartition(p)
 	}
 	for _, g := range groups {
 		m.emit(t, Event{Kind: EventGroupDropped, Group: g})
 	}
 	m.emit(t, Event{Kind: EventTopicDropped})
+}
+
+// releasePartition frees the state of a partition that is no longer in the table.
+func (m *Machine) releasePartition(p *Partition) {
+	delete(m.transactional, p.ID)
+	delete(m.forwarding, p.ID)
+	m.ids.Drop(p.ID)
+	m.producers.Drop(p.ID)
+	m.log.Drop(uint64(p.ID))
+	m.Proposer.Forget(p.ID)
 }
 
 func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {

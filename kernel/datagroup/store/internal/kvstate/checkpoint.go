@@ -221,6 +221,7 @@ func (k *State) Sweep(kept []keyfile.Meta) error {
 func (k *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
 	k.Mu.Lock()
 	defer k.Mu.Unlock()
+	k.loaded = index
 	if err := k.clear(); err != nil {
 		return err
 	}

@@ -34,6 +34,7 @@ type State struct {
 	since    uint64     // index of that checkpoint
 	taken    dirtySet   // keys being written to the next checkpoint
 	saving   uint64     // index of the next one
+	loaded   uint64     // index of the last Load
 
 	// failed holds the first write error. It blocks further writes and checkpoints, so
 	// that the next start replays the log from the previous checkpoint.

@@ -22,6 +22,12 @@ import (
 // Version is the format version of a checkpoint's payload.
 const Version = 11
 
+// Subdirectories of a replica.
+const (
+	CheckpointDir = "checkpoints"
+	SegmentDir    = "segments"
+)
+
 // State is a decoded checkpoint payload, without the KV data.
 type State struct {
 	Tables   []byte // encoded by the state machine; nil if there is no checkpoint
@@ -79,12 +85,8 @@ func AppendWindows(b []byte, shards [][]Window) []byte {
 	return b
 }
 
-// write writes the checkpoint payload. The segment must already be installed.
-func (j *Job) write(w io.Writer, chain kvstate.Chain) error {
-	manifest, err := j.plan.Manifest()
-	if err != nil {
-		return err
-	}
+// write writes the checkpoint payload.
+func (j *Job) write(w io.Writer, manifest *log.Manifest, chain kvstate.Chain) error {
 	tables, log := j.tables.AppendTo(nil), manifest.AppendRemote(manifest.Append(nil))
 	begin := binary.AppendUvarint(nil, uint64(len(tables)))
 	middle, windows := codec.AppendBytes(nil, log), AppendWindows(nil, j.windows)

@@ -47,6 +47,9 @@ type Config struct {
 	Machine    Machine
 	Raft       Raft
 	Store      *checkpoint.Store
+	FS         vfs.FS
+	NodeID     string // Raft ID
+	Create     CreateFunc
 	Keys       *kvstate.State
 	Fetcher    *repair.Fetcher
 	FlushBytes int64 // log size at which a flush is due
@@ -79,12 +82,13 @@ type Metrics struct {
 type Writer struct {
 	Config
 
-	again   bool         // a flush must be requested
-	full    atomic.Bool  // the last flush ran out of space
-	failing atomic.Bool  // the last step failed, also after retries
-	merging atomic.Int64 // when the pending compaction was requested; 0 if none
-	dead    int64        // bytes that only checkpoints refer to
-	asked   int          // checkpoints requested to free them
+	again   bool          // a flush must be requested
+	full    atomic.Bool   // the last flush ran out of space
+	failing atomic.Bool   // the last step failed, also after retries
+	merging atomic.Int64  // when the pending compaction was requested; 0 if none
+	splitAt atomic.Uint64 // index of the last split while it lacks its checkpoint, or 0
+	dead    int64         // bytes that only checkpoints refer to
+	asked   int           // checkpoints requested to free them
 
 	mu       sync.Mutex      // acquired after the Machine's lock
 	kept     []Files         // of the retained checkpoints, newest last
@@ -228,7 +232,11 @@ func (w *Writer) pop(j *Job) (more bool) {
 // may be settled before space returns. The next step requests a flush of the rest.
 // Installed segments stay for that flush.
 func (w *Writer) abandonAll() error {
-	w.Machine.Lock() // blocks new jobs
+	w.Machine.Lock()   // blocks new jobs
+	if w.Splitting() { // no later flush would capture the records that have left
+		w.Machine.Unlock()
+		return nil
+	}
 	err := w.Machine.Log().AbortAll()
 	w.mu.Lock()
 	queue := w.queue
@@ -261,19 +269,25 @@ func (w *Writer) checkpoint(j *Job) error {
 	if err != nil {
 		return err
 	}
-	chain, err := w.Keys.Save(j.index)
-	if err != nil {
-		return err
+	if j.split != nil {
+		if err := w.writeSplit(j, meta.Term); err != nil {
+			return err
+		}
 	}
-	err = w.Store.Write(meta, func(out io.Writer) error { return j.write(out, chain) })
-	if err != nil {
-		return err
-	}
-	w.Keys.Saved(chain, j.index)
 	manifest, err := j.plan.Manifest()
 	if err != nil {
 		return err
 	}
+	chain, err := w.Keys.Save(j.index)
+	if err != nil {
+		return err
+	}
+	err = w.Store.Write(meta, func(out io.Writer) error { return j.write(out, manifest, chain) })
+	if err != nil {
+		return err
+	}
+	w.Keys.Saved(chain, j.index)
+	w.splitAt.CompareAndSwap(j.index, 0)
 	kept := w.keep(j, Files{manifest, chain})
 	j.plan.Release()
 	w.clean(kept)
@@ -298,6 +312,7 @@ func (w *Writer) Reset(manifest *log.Manifest) {
 	defer w.mu.Unlock()
 	w.queue, w.kept = nil, []Files{{manifest, w.Keys.Chain}}
 	w.resets.Add(1)
+	w.splitAt.Store(0)
 	w.Fetcher.NeedInput(0)
 	w.waiting.Store(0)
 	w.merging.Store(0)
@@ -359,6 +374,7 @@ type Job struct {
 	bytes   int64 // log bytes since the previous flush
 	tables  Tables
 	windows [][]Window // by shard
+	split   *Split     // may be nil
 
 	// Fields of a compaction, which writes no checkpoint.
 	merge     bool

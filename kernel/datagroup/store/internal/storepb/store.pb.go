@@ -1460,6 +1460,124 @@ func (x *ForgetSession) GetEpoch() uint64 {
 	return 0
 }
 
+// Split divides the group's state between itself and a new group, and ends the term of its entry. A
+// checkpoint holds the latest one.
+type Split struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Group           uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Epoch           uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Members         []*Split_Member        `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
+	Topics          []*Split_Topic         `protobuf:"bytes,4,rep,name=topics,proto3" json:"topics,omitempty"`
+	Keys            []*Split_Keys          `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty"`
+	OmittedSegments []uint64               `protobuf:"varint,6,rep,packed,name=omitted_segments,json=omittedSegments,proto3" json:"omitted_segments,omitempty"` // they have no records that leave
+	CopiedSegments  []uint64               `protobuf:"varint,7,rep,packed,name=copied_segments,json=copiedSegments,proto3" json:"copied_segments,omitempty"`    // remote ones whose objects the new group has too
+	Note            []byte                 `protobuf:"bytes,8,opt,name=note,proto3" json:"note,omitempty"`                                                      // defined by the leader
+	Term            uint64                 `protobuf:"varint,9,opt,name=term,proto3" json:"term,omitempty"`                                                     // only in a checkpoint
+	Divided         bool                   `protobuf:"varint,10,opt,name=divided,proto3" json:"divided,omitempty"`                                              // only in a checkpoint: it is later than the split, and has only group, note and term
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Split) Reset() {
+	*x = Split{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split) ProtoMessage() {}
+
+func (x *Split) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split.ProtoReflect.Descriptor instead.
+func (*Split) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Split) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Split) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Split) GetMembers() []*Split_Member {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *Split) GetTopics() []*Split_Topic {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
+func (x *Split) GetKeys() []*Split_Keys {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Split) GetOmittedSegments() []uint64 {
+	if x != nil {
+		return x.OmittedSegments
+	}
+	return nil
+}
+
+func (x *Split) GetCopiedSegments() []uint64 {
+	if x != nil {
+		return x.CopiedSegments
+	}
+	return nil
+}
+
+func (x *Split) GetNote() []byte {
+	if x != nil {
+		return x.Note
+	}
+	return nil
+}
+
+func (x *Split) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Split) GetDivided() bool {
+	if x != nil {
+		return x.Divided
+	}
+	return false
+}
+
 // Tables starts the tables of a checkpoint. Its topics follow it.
 type Tables struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -1473,7 +1591,7 @@ type Tables struct {
 
 func (x *Tables) Reset() {
 	*x = Tables{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1603,7 @@ func (x *Tables) String() string {
 func (*Tables) ProtoMessage() {}
 
 func (x *Tables) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1616,7 @@ func (x *Tables) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tables.ProtoReflect.Descriptor instead.
 func (*Tables) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Tables) GetTime() int64 {
@@ -1542,7 +1660,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1672,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,7 +1685,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Topic) GetId() []byte {
@@ -1610,7 +1728,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +1740,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +1753,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Partition) GetId() uint64 {
@@ -1671,7 +1789,7 @@ type PartitionTracking struct {
 
 func (x *PartitionTracking) Reset() {
 	*x = PartitionTracking{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1801,7 @@ func (x *PartitionTracking) String() string {
 func (*PartitionTracking) ProtoMessage() {}
 
 func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1814,7 @@ func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionTracking.ProtoReflect.Descriptor instead.
 func (*PartitionTracking) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PartitionTracking) GetPrioritized() uint64 {
@@ -1737,7 +1855,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1749,7 +1867,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1762,7 +1880,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ShareGroup) GetId() uint64 {
@@ -1833,7 +1951,7 @@ type TTLSpan struct {
 
 func (x *TTLSpan) Reset() {
 	*x = TTLSpan{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +1963,7 @@ func (x *TTLSpan) String() string {
 func (*TTLSpan) ProtoMessage() {}
 
 func (x *TTLSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +1976,7 @@ func (x *TTLSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TTLSpan.ProtoReflect.Descriptor instead.
 func (*TTLSpan) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TTLSpan) GetPartition() uint64 {
@@ -1894,7 +2012,7 @@ type WriteMarkers struct {
 
 func (x *WriteMarkers) Reset() {
 	*x = WriteMarkers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2024,7 @@ func (x *WriteMarkers) String() string {
 func (*WriteMarkers) ProtoMessage() {}
 
 func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2037,7 @@ func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers.ProtoReflect.Descriptor instead.
 func (*WriteMarkers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WriteMarkers) GetTargets() []*WriteMarkers_Target {
@@ -1947,7 +2065,7 @@ type Forwarded struct {
 
 func (x *Forwarded) Reset() {
 	*x = Forwarded{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2077,7 @@ func (x *Forwarded) String() string {
 func (*Forwarded) ProtoMessage() {}
 
 func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1972,7 +2090,7 @@ func (x *Forwarded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
 func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Forwarded) GetPartition() uint64 {
@@ -2002,7 +2120,7 @@ type ForgetProducers struct {
 
 func (x *ForgetProducers) Reset() {
 	*x = ForgetProducers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2132,7 @@ func (x *ForgetProducers) String() string {
 func (*ForgetProducers) ProtoMessage() {}
 
 func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2145,7 @@ func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
 func (*ForgetProducers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ForgetProducers) GetPartitions() []uint64 {
@@ -2062,7 +2180,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2192,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2232,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2244,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +2283,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2177,7 +2295,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2330,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2342,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,6 +2379,195 @@ func (x *Merge_Loss) GetPages() []uint32 {
 	return nil
 }
 
+type Split_Topic struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Partitions    []uint32               `protobuf:"varint,2,rep,packed,name=partitions,proto3" json:"partitions,omitempty"` // indexes; empty for all
+	CopyId        []byte                 `protobuf:"bytes,3,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`   // if set, the topic stays, and the new group has a copy with this ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split_Topic) Reset() {
+	*x = Split_Topic{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split_Topic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split_Topic) ProtoMessage() {}
+
+func (x *Split_Topic) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split_Topic.ProtoReflect.Descriptor instead.
+func (*Split_Topic) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19, 0}
+}
+
+func (x *Split_Topic) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Split_Topic) GetPartitions() []uint32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *Split_Topic) GetCopyId() []byte {
+	if x != nil {
+		return x.CopyId
+	}
+	return nil
+}
+
+// Keys is a kvstate.Selector.
+type Split_Keys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prefix        []byte                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	NewPrefix     []byte                 `protobuf:"bytes,2,opt,name=new_prefix,json=newPrefix,proto3" json:"new_prefix,omitempty"`
+	Skip          uint32                 `protobuf:"varint,3,opt,name=skip,proto3" json:"skip,omitempty"`
+	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	Slots         []byte                 `protobuf:"bytes,5,opt,name=slots,proto3" json:"slots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split_Keys) Reset() {
+	*x = Split_Keys{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split_Keys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split_Keys) ProtoMessage() {}
+
+func (x *Split_Keys) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split_Keys.ProtoReflect.Descriptor instead.
+func (*Split_Keys) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19, 1}
+}
+
+func (x *Split_Keys) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *Split_Keys) GetNewPrefix() []byte {
+	if x != nil {
+		return x.NewPrefix
+	}
+	return nil
+}
+
+func (x *Split_Keys) GetSkip() uint32 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *Split_Keys) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Split_Keys) GetSlots() []byte {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+type Split_Member struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address       []byte                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Split_Member) Reset() {
+	*x = Split_Member{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Split_Member) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Split_Member) ProtoMessage() {}
+
+func (x *Split_Member) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Split_Member.ProtoReflect.Descriptor instead.
+func (*Split_Member) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19, 2}
+}
+
+func (x *Split_Member) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Split_Member) GetAddress() []byte {
+	if x != nil {
+		return x.Address
+	}
+	return nil
+}
+
 type WriteMarkers_Target struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -2272,7 +2579,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2284,7 +2591,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2297,7 +2604,7 @@ func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers_Target.ProtoReflect.Descriptor instead.
 func (*WriteMarkers_Target) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *WriteMarkers_Target) GetPartition() uint64 {
@@ -2466,7 +2773,35 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"firstEpoch\"?\n" +
 	"\rForgetSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x8e\x01\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xe6\x04\n" +
+	"\x05Split\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x125\n" +
+	"\amembers\x18\x03 \x03(\v2\x1b.trivium.store.Split.MemberR\amembers\x122\n" +
+	"\x06topics\x18\x04 \x03(\v2\x1a.trivium.store.Split.TopicR\x06topics\x12-\n" +
+	"\x04keys\x18\x05 \x03(\v2\x19.trivium.store.Split.KeysR\x04keys\x12)\n" +
+	"\x10omitted_segments\x18\x06 \x03(\x04R\x0fomittedSegments\x12'\n" +
+	"\x0fcopied_segments\x18\a \x03(\x04R\x0ecopiedSegments\x12\x12\n" +
+	"\x04note\x18\b \x01(\fR\x04note\x12\x12\n" +
+	"\x04term\x18\t \x01(\x04R\x04term\x12\x18\n" +
+	"\adivided\x18\n" +
+	" \x01(\bR\adivided\x1aP\n" +
+	"\x05Topic\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x02 \x03(\rR\n" +
+	"partitions\x12\x17\n" +
+	"\acopy_id\x18\x03 \x01(\fR\x06copyId\x1a{\n" +
+	"\x04Keys\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x1d\n" +
+	"\n" +
+	"new_prefix\x18\x02 \x01(\fR\tnewPrefix\x12\x12\n" +
+	"\x04skip\x18\x03 \x01(\rR\x04skip\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\fR\x04name\x12\x14\n" +
+	"\x05slots\x18\x05 \x01(\fR\x05slots\x1a2\n" +
+	"\x06Member\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x8e\x01\n" +
 	"\x06Tables\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
 	"\x0enext_partition\x18\x02 \x01(\x04R\rnextPartition\x12(\n" +
@@ -2530,7 +2865,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -2551,20 +2886,24 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Compact)(nil),                // 16: trivium.store.Compact
 	(*FenceSession)(nil),           // 17: trivium.store.FenceSession
 	(*ForgetSession)(nil),          // 18: trivium.store.ForgetSession
-	(*Tables)(nil),                 // 19: trivium.store.Tables
-	(*Topic)(nil),                  // 20: trivium.store.Topic
-	(*Partition)(nil),              // 21: trivium.store.Partition
-	(*PartitionTracking)(nil),      // 22: trivium.store.PartitionTracking
-	(*ShareGroup)(nil),             // 23: trivium.store.ShareGroup
-	(*TTLSpan)(nil),                // 24: trivium.store.TTLSpan
-	(*WriteMarkers)(nil),           // 25: trivium.store.WriteMarkers
-	(*Forwarded)(nil),              // 26: trivium.store.Forwarded
-	(*ForgetProducers)(nil),        // 27: trivium.store.ForgetProducers
-	(*CreateShareGroup_Start)(nil), // 28: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 29: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 30: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 31: trivium.store.Merge.Loss
-	(*WriteMarkers_Target)(nil),    // 32: trivium.store.WriteMarkers.Target
+	(*Split)(nil),                  // 19: trivium.store.Split
+	(*Tables)(nil),                 // 20: trivium.store.Tables
+	(*Topic)(nil),                  // 21: trivium.store.Topic
+	(*Partition)(nil),              // 22: trivium.store.Partition
+	(*PartitionTracking)(nil),      // 23: trivium.store.PartitionTracking
+	(*ShareGroup)(nil),             // 24: trivium.store.ShareGroup
+	(*TTLSpan)(nil),                // 25: trivium.store.TTLSpan
+	(*WriteMarkers)(nil),           // 26: trivium.store.WriteMarkers
+	(*Forwarded)(nil),              // 27: trivium.store.Forwarded
+	(*ForgetProducers)(nil),        // 28: trivium.store.ForgetProducers
+	(*CreateShareGroup_Start)(nil), // 29: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 30: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 31: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 32: trivium.store.Merge.Loss
+	(*Split_Topic)(nil),            // 33: trivium.store.Split.Topic
+	(*Split_Keys)(nil),             // 34: trivium.store.Split.Keys
+	(*Split_Member)(nil),           // 35: trivium.store.Split.Member
+	(*WriteMarkers_Target)(nil),    // 36: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -2573,21 +2912,24 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	28, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	29, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	29, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	30, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	31, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	3,  // 11: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	22, // 12: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
-	4,  // 13: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	24, // 14: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	32, // 15: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	30, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	31, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	32, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	35, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
+	33, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
+	34, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
+	3,  // 14: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
+	23, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	4,  // 16: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
+	25, // 17: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	36, // 18: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_store_internal_storepb_store_proto_init() }
@@ -2602,7 +2944,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

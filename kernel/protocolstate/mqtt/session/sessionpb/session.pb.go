@@ -1433,6 +1433,7 @@ type GroupState struct {
 	Group         *Location              `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	PacketIds     map[uint32]uint64      `protobuf:"bytes,2,rep,name=packet_ids,json=packetIds,proto3" json:"packet_ids,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Deliveries    []*Delivery            `protobuf:"bytes,3,rep,name=deliveries,proto3" json:"deliveries,omitempty"`
+	Copies        []uint32               `protobuf:"varint,4,rep,packed,name=copies,proto3" json:"copies,omitempty"` // see store.Replica.SessionCopies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1484,6 +1485,13 @@ func (x *GroupState) GetPacketIds() map[uint32]uint64 {
 func (x *GroupState) GetDeliveries() []*Delivery {
 	if x != nil {
 		return x.Deliveries
+	}
+	return nil
+}
+
+func (x *GroupState) GetCopies() []uint32 {
+	if x != nil {
+		return x.Copies
 	}
 	return nil
 }
@@ -1846,7 +1854,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\arelease\x18\x04 \x03(\rR\arelease\x123\n" +
 	"\areserve\x18\x05 \x03(\v2\x19.trivium.session.DeliveryR\areserve\x125\n" +
 	"\bcomplete\x18\x06 \x03(\v2\x19.trivium.session.DeliveryR\bcomplete\x12\x1a\n" +
-	"\bsequence\x18\a \x01(\x04R\bsequence\"\x81\x02\n" +
+	"\bsequence\x18\a \x01(\x04R\bsequence\"\x99\x02\n" +
 	"\n" +
 	"GroupState\x12/\n" +
 	"\x05group\x18\x01 \x01(\v2\x19.trivium.session.LocationR\x05group\x12I\n" +
@@ -1854,7 +1862,8 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"packet_ids\x18\x02 \x03(\v2*.trivium.session.GroupState.PacketIdsEntryR\tpacketIds\x129\n" +
 	"\n" +
 	"deliveries\x18\x03 \x03(\v2\x19.trivium.session.DeliveryR\n" +
-	"deliveries\x1a<\n" +
+	"deliveries\x12\x16\n" +
+	"\x06copies\x18\x04 \x03(\rR\x06copies\x1a<\n" +
 	"\x0ePacketIdsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc8\x01\n" +
@@ -1882,10 +1891,10 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\bAddGroup\x12 .trivium.session.AddGroupRequest\x1a\x15.trivium.kernel.Empty\x12E\n" +
 	"\tRenewWill\x12!.trivium.session.RenewWillRequest\x1a\x15.trivium.kernel.Empty\x128\n" +
 	"\x05Count\x12\x16.trivium.session.Query\x1a\x17.trivium.session.Counts\x12?\n" +
-	"\x05Usage\x12\x1d.trivium.session.UsageRequest\x1a\x17.trivium.session.Counts2\xd9\x01\n" +
+	"\x05Usage\x12\x1d.trivium.session.UsageRequest\x1a\x17.trivium.session.Counts2\xdf\x01\n" +
 	"\tPacketIDs\x12F\n" +
-	"\x05Fence\x12 .trivium.session.PacketIDRequest\x1a\x1b.trivium.session.GroupState\x12A\n" +
-	"\x06Update\x12 .trivium.session.PacketIDRequest\x1a\x15.trivium.kernel.Empty\x12A\n" +
+	"\x05Fence\x12 .trivium.session.PacketIDRequest\x1a\x1b.trivium.session.GroupState\x12G\n" +
+	"\x06Update\x12 .trivium.session.PacketIDRequest\x1a\x1b.trivium.session.GroupState\x12A\n" +
 	"\x06Forget\x12 .trivium.session.PacketIDRequest\x1a\x15.trivium.kernel.Empty2\x84\x01\n" +
 	"\x04Peer\x12@\n" +
 	"\n" +
@@ -1985,7 +1994,7 @@ var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_depIdxs = []i
 	20, // 46: trivium.session.Manager.Count:output_type -> trivium.session.Counts
 	20, // 47: trivium.session.Manager.Usage:output_type -> trivium.session.Counts
 	17, // 48: trivium.session.PacketIDs.Fence:output_type -> trivium.session.GroupState
-	27, // 49: trivium.session.PacketIDs.Update:output_type -> trivium.kernel.Empty
+	17, // 49: trivium.session.PacketIDs.Update:output_type -> trivium.session.GroupState
 	27, // 50: trivium.session.PacketIDs.Forget:output_type -> trivium.kernel.Empty
 	27, // 51: trivium.session.Peer.Disconnect:output_type -> trivium.kernel.Empty
 	20, // 52: trivium.session.Peer.Traffic:output_type -> trivium.session.Counts

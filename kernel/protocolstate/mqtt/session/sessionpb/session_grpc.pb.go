@@ -411,7 +411,7 @@ const (
 // PacketIDs runs at the leader of every data group. See store.Replica.FenceSession.
 type PacketIDsClient interface {
 	Fence(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*GroupState, error)
-	Update(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
+	Update(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*GroupState, error)
 	Forget(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 }
 
@@ -433,9 +433,9 @@ func (c *packetIDsClient) Fence(ctx context.Context, in *PacketIDRequest, opts .
 	return out, nil
 }
 
-func (c *packetIDsClient) Update(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+func (c *packetIDsClient) Update(ctx context.Context, in *PacketIDRequest, opts ...grpc.CallOption) (*GroupState, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(kernelpb.Empty)
+	out := new(GroupState)
 	err := c.cc.Invoke(ctx, PacketIDs_Update_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -460,7 +460,7 @@ func (c *packetIDsClient) Forget(ctx context.Context, in *PacketIDRequest, opts 
 // PacketIDs runs at the leader of every data group. See store.Replica.FenceSession.
 type PacketIDsServer interface {
 	Fence(context.Context, *PacketIDRequest) (*GroupState, error)
-	Update(context.Context, *PacketIDRequest) (*kernelpb.Empty, error)
+	Update(context.Context, *PacketIDRequest) (*GroupState, error)
 	Forget(context.Context, *PacketIDRequest) (*kernelpb.Empty, error)
 }
 
@@ -474,7 +474,7 @@ type UnimplementedPacketIDsServer struct{}
 func (UnimplementedPacketIDsServer) Fence(context.Context, *PacketIDRequest) (*GroupState, error) {
 	return nil, status.Error(codes.Unimplemented, "method Fence not implemented")
 }
-func (UnimplementedPacketIDsServer) Update(context.Context, *PacketIDRequest) (*kernelpb.Empty, error) {
+func (UnimplementedPacketIDsServer) Update(context.Context, *PacketIDRequest) (*GroupState, error) {
 	return nil, status.Error(codes.Unimplemented, "method Update not implemented")
 }
 func (UnimplementedPacketIDsServer) Forget(context.Context, *PacketIDRequest) (*kernelpb.Empty, error) {

@@ -1,0 +1,185 @@
+package leader
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+)
+
+// A split is the last entry of a term, so for clients it is a leader change in both groups. The leader
+// that sees the request in the catalog stops serving, logs the split and starts an election. The next
+// leader of either group commits the catalog's switch before it serves, so no leader ever serves with a
+// view and a store that disagree about what the group owns.
+
+const (
+	// splitRetry is the pause after a failed attempt to split. Each one may cost clients a leader change.
+	splitRetry = 5 * time.Second
+	// splitPoll is how often a new leader checks whether its replica has written the files of a split.
+	splitPoll = 5 * time.Millisecond
+	// campaignRetry is the pause before a leader that has resigned asks for an election again.
+	campaignRetry = time.Second
+)
+
+// OnSplit adds a hook that selects the keys which leave in a split. change is what the catalog will
+// apply. After the split the source must not write those keys. fn must not block.
+func (h *Host) OnSplit(fn func(state *catalog.State, change *catalog.FinishSplit) []store.KeySelector) {
+	h.onSplit = append(h.onSplit, fn)
+}
+
+// finishSplit waits until the store's last split has its files and is in the view. It returns false if
+// the term ends first.
+func (l *Leader) finishSplit() bool {
+	h := l.host
+	group, note, pending := l.store.LastSplit()
+	for pending && kernel.Sleep(l.ctx, splitPoll) {
+		_, _, pending = l.store.LastSplit()
+	}
+	for l.ctx.Err() == nil && group != 0 && !h.cfg.View.State().SplitDone(group) {
+		command, err := catalog.DecodeCommand(note)
+		if err == nil {
+			err = h.cfg.Commit(l.ctx, command.Ops...)
+		}
+		if err != nil && l.ctx.Err() == nil && !h.cfg.View.State().SplitDone(group) {
+			h.cfg.Logger.Warn().Err(err).Uint32("data_group", l.location.Group).
+				Msg("failed to record a split in the catalog; the data group does not serve until it succeeds")
+			kernel.Sleep(l.ctx, retryWait)
+		}
+	}
+	return l.ctx.Err() == nil
+}
+
+// runSplits carries out the split that the catalog requests, if there is one during the term.
+func (l *Leader) runSplits() {
+	h := l.host
+	for {
+		h.mu.Lock()
+		advanced, retryAt := h.advanced, h.splitRetries[l.location.Group]
+		h.mu.Unlock()
+		request, ok := h.cfg.View.State().PendingSplit(l.location.Group)
+		if !ok {
+			select {
+			case <-advanced:
+				continue
+			case <-l.ctx.Done():
+				return
+			}
+		}
+		if !kernel.Sleep(l.ctx, time.Until(retryAt)) {
+			return
+		}
+		s, err := l.prepareSplit(request)
+		if err == nil {
+			l.split(request, s)
+			return
+		}
+		if l.ctx.Err() != nil {
+			return
+		}
+		l.splitFailed(request, err)
+	}
+}
+
+func (l *Leader) splitFailed(request *catalog.Split, err error) {
+	h := l.host
+	h.cfg.Logger.Warn().Err(err).Uint32("data_group", request.Source).Uint32("new_data_group", request.Group).
+		Msg("failed to split a data group; will retry")
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.splitRetries[request.Source] = time.Now().Add(splitRetry)
+}
+
+// prepareSplit does what is possible while the leader serves.
+func (l *Leader) prepareSplit(request *catalog.Split) (*store.Split, error) {
+	if err := l.SyncCatalog(l.ctx); err != nil { // for the inbox topics that earlier leaders have created
+		return nil, err
+	}
+	s := new(store.Split)
+	l.describeSplit(request, s)
+	return s, l.store.PrepareSplit(l.ctx, l.term, s)
+}
+
+// describeSplit sets the fields of s that follow from the view and the members of the group.
+func (l *Leader) describeSplit(request *catalog.Split, s *store.Split) {
+	h := l.host
+	state := h.cfg.View.State()
+	change := catalog.FinishSplit{Split: *request, Epoch: l.store.Raft().Epoch()}
+	s.Group = request.Group
+	s.Epoch = change.Epoch
+	s.Members = l.store.Raft().Voters()
+	for _, m := range s.Members {
+		change.Replicas = append(change.Replicas, m.ID)
+	}
+	s.Topics = nil
+	for _, t := range request.Topics {
+		s.Topics = append(s.Topics, store.SplitTopic{ID: t.ID, Partitions: t.Partitions})
+	}
+	change.Split.Slots = slices.DeleteFunc(slices.Clone(request.Slots), func(slots catalog.SplitSlots) bool {
+		return state.TenantCreated(slots.Tenant) != slots.Created
+	})
+	for _, slots := range change.Split.Slots {
+		if t, ok := state.Topic(slots.Tenant, kernel.Inbox, routing.InboxTopic(request.Source)); ok {
+			inbox := catalog.InboxCopy{From: t.ID, ID: kernel.NewTopicID(), Name: routing.InboxTopic(request.Group)}
+			change.Inboxes = append(change.Inboxes, inbox)
+			s.Topics = append(s.Topics, store.SplitTopic{ID: inbox.From, CopyID: inbox.ID})
+		}
+	}
+	s.Keys = nil
+	for _, fn := range h.onSplit {
+		s.Keys = append(s.Keys, fn(state, &change)...)
+	}
+	s.Note = (&catalog.Command{Ops: []catalog.Op{change}}).Append(nil)
+}
+
+// split ends the term with a prepared split.
+func (l *Leader) split(request *catalog.Split, s *store.Split) {
+	h := l.host
+	h.cfg.Logger.Info().Uint32("data_group", request.Source).Uint32("new_data_group", request.Group).Msg("splitting a data group")
+	l.endAlone()
+	resume := h.Yield(l.ctx, l.location.Group)
+	resigned := l.store.Resign(l.term) == nil
+	l.cancel()
+	if resigned {
+		l.describeSplit(request, s) // nothing is created here any more
+		if err := l.store.LogSplit(h.ctx, l.term, s); err != nil && h.ctx.Err() == nil {
+			l.splitFailed(request, err)
+		}
+	}
+	resume()
+	for resigned && !errors.Is(l.store.Raft().Campaign(l.term), raftgroup.ErrNotLeader) {
+		resigned = kernel.Sleep(h.ctx, campaignRetry)
+	}
+}
+
+// endAlone makes a group without other replicas log the holders of its records, as a leader change needs.
+func (l *Leader) endAlone() {
+	if !l.alone.Swap(false) {
+		return
+	}
+	l.mu.Lock()
+	groups := slices.Collect(maps.Values(l.groups))
+	l.mu.Unlock()
+	var logging sync.WaitGroup
+	for _, g := range groups {
+		logging.Go(func() { _ = l.logHolders(g) }) // after a failure the records are delivered again
+	}
+	logging.Wait()
+}
+
+// checkMoved returns rpc.ErrMoved if the view has a partition in another data group.
+func (l *Leader) checkMoved(p datagroup.Partition) error {
+	t, ok := l.host.cfg.View.State().TopicByID(p.Topic)
+	if ok && p.Index >= 0 && p.Index < t.Partitions && t.LocationOf(p.Index) != l.location {
+		return rpc.ErrMoved
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package snapshot
+
+import (
+	"fmt"
+	"io"
+	"path"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// Split is what a flush needs to create the new group of a split.
+type Split struct {
+	Group   uint32
+	Epoch   uint32
+	Members []raftgroup.Server
+	Keys    []kvstate.Selector
+	Omitted []uint64 // segments
+}
+
+// CreateFunc creates this node's replica of a group that is split off. It calls write with an empty
+// directory and log, unless the node has or had a replica of the group. After an error or a crash, the
+// replica is either complete or absent.
+type CreateFunc func(group uint32, write func(dir string, log *wal.Group) error) error
+
+// SetSplit makes a flush create the new group of a split. It must precede Reached, and the caller holds
+// the Machine's lock.
+func (j *Job) SetSplit(s *Split) {
+	j.split = s
+	j.writer.splitAt.Store(j.index)
+}
+
+// Splitting reports whether an applied split still lacks its checkpoint.
+func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
+
+// writeSplit creates the new group's replica and then removes the keys that it takes. The group's own
+// checkpoint follows, so the split is replayed after a crash unless both are done.
+func (w *Writer) writeSplit(j *Job, term uint64) error {
+	s := j.split
+	if slices.ContainsFunc(s.Members, func(m raftgroup.Server) bool { return m.ID == w.NodeID }) {
+		err := w.Create(s.Group, func(dir string, log *wal.Group) error {
+			if err := w.writeReplica(j, dir, term); err != nil {
+				return err
+			}
+			return raftgroup.BeginSplit(log, term, s.Epoch)
+		})
+		if err != nil {
+			return fmt.Errorf("create data group %d: %w", s.Group, err)
+		}
+	}
+	return w.Keys.Remove(s.Keys, j.index)
+}
+
+// writeReplica writes the new group's first checkpoint and its files. The checkpoint has the tables and
+// windows of both groups; each drops those of the other when it loads them.
+func (w *Writer) writeReplica(j *Job, dir string, term uint64) error {
+	s := j.split
+	manifest, err := j.plan.Manifest()
+	if err != nil {
+		return err
+	}
+	manifest = manifest.Without(s.Omitted)
+	if err := w.Machine.Log().LinkSegments(path.Join(dir, SegmentDir), manifest); err != nil {
+		return err
+	}
+	chain, err := w.Keys.Export(s.Keys, dir, j.index)
+	if err != nil {
+		return err
+	}
+	store, err := checkpoint.Open(w.FS, path.Join(dir, CheckpointDir))
+	if err != nil {
+		return err
+	}
+	meta := checkpoint.Meta{Index: j.index, Term: term, Configuration: raftgroup.EncodeServers(s.Members), ConfigurationIndex: j.index}
+	return store.Write(meta, func(out io.Writer) error { return j.write(out, manifest, chain) })
+}

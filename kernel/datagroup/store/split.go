@@ -1,0 +1,147 @@
+package store
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// A leader splits its group in three calls: PrepareSplit while it serves, then Resign and LogSplit. The
+// group serves again in its next term. See docs/internals/architecture.md.
+
+var errIncomplete = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader is still fetching segments"}
+
+// PrepareSplit does the slow parts of a split while the replica serves in term. It needs s.Group and
+// s.Topics, and sets s.Omitted and s.Copied. After it has succeeded, the replica moves no segments to the
+// object store for the rest of the term.
+func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) error {
+	if rep.disk.low.Load() {
+		return errLowDisk
+	}
+	err := rep.selectSegments(ctx, s) // most objects are copied while uploads go on
+	if err != nil {
+		return err
+	}
+	rep.tierHeld.Store(true)
+	// The flush leaves little for that of the split to write, and follows the uploads that were logged.
+	flushed, err := rep.prop.commandIn(term, fsm.FlushCommand())
+	if err == nil {
+		_, err = result(ctx, flushed)
+	}
+	if err == nil {
+		err = rep.awaitFlush(ctx)
+	}
+	if err == nil {
+		err = rep.selectSegments(ctx, s)
+	}
+	rep.tierHeld.Store(err == nil && rep.leading.Load() == term)
+	return err
+}
+
+// selectSegments finds the segments that the new group of s needs, and copies the remote ones that are
+// not in s.Copied yet.
+func (rep *Replica) selectSegments(ctx context.Context, s *Split) error {
+	var partitions []uint64
+	for _, t := range s.Topics {
+		for _, p := range rep.partitions(t.ID) {
+			if t.Includes(p.Index) {
+				partitions = append(partitions, uint64(p.ID))
+			}
+		}
+	}
+	rep.fsm.Lock()
+	records := rep.fsm.Log()
+	used, unused := records.SegmentsOf(partitions)
+	complete := records.Complete()
+	rep.fsm.Unlock()
+	if !complete {
+		return errIncomplete
+	}
+	copied := make(map[uint64]bool)
+	for _, id := range s.Copied {
+		copied[id] = true
+	}
+	remote := slices.DeleteFunc(used, func(meta log.SegmentMeta) bool {
+		_, uploaded := records.RemoteSegment(meta.ID)
+		return !uploaded || copied[meta.ID]
+	})
+	s.Omitted = unused
+	if len(remote) == 0 {
+		return nil
+	}
+	if rep.tier == nil {
+		return kernel.Errorf(kernel.CodePrecondition, "", "", "some segments are in the object store, but none is configured; set object_store.bucket")
+	}
+	if err := rep.tier.CopyTo(ctx, s.Group, remote); err != nil {
+		return err
+	}
+	for _, meta := range remote {
+		s.Copied = append(s.Copied, meta.ID)
+	}
+	return nil
+}
+
+// Resign stops serving in term as if it had ended, although the node still leads the Raft group. The
+// caller must then start an election. Resign returns CodeUnavailable if the term is over.
+func (rep *Replica) Resign(term uint64) error {
+	rep.leadership.mu.Lock()
+	defer rep.leadership.mu.Unlock()
+	if rep.leading.Load() != term {
+		return errNotLeading
+	}
+	rep.onUnlead()
+	return nil
+}
+
+// LogSplit logs a split after Resign, as the last entry of term, and waits until it is applied. Errors:
+// CodePrecondition and CodeUnavailable (no effect), CodeUnknown.
+func (rep *Replica) LogSplit(ctx context.Context, term uint64, s *Split) error {
+	applied, err := rep.prop.lastCommand(term, fsm.SplitCommand(s))
+	if err == nil {
+		_, err = result(ctx, applied)
+	}
+	return err
+}
+
+// lastCommand proposes a command in a term in which the proposer has stepped down.
+func (p *proposer) lastCommand(term uint64, body []byte) (<-chan fsm.CommandResult, error) {
+	p.sendMu.Lock()
+	defer p.sendMu.Unlock()
+	p.mu.Lock()
+	if p.stopped || p.term != 0 {
+		p.mu.Unlock()
+		return nil, errNotLeading
+	}
+	d := p.newEntry()
+	applied := p.request(d, body)
+	p.start(d, term)
+	h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: d.proposal.counter, Term: term}
+	p.mu.Unlock()
+	p.send(d, h)
+	return applied, nil
+}
+
+// LastSplit returns the Split.Group and Split.Note of the last split that the replica has applied, which
+// may be the one that created its group. group is 0 if there was none. pending reports that the replica
+// has yet to create the new group's replica and remove the keys that have left.
+func (rep *Replica) LastSplit() (group uint32, note []byte, pending bool) { return rep.fsm.LastSplit() }
+
+// SessionCopies returns the groups that splits of this one have given a copy of a session's QoS 2 state.
+// Whoever fences, updates or forgets the session here must do so there too.
+func (rep *Replica) SessionCopies(session string) []uint32 { return rep.fsm.SessionCopies(session) }
+
+// dropPartition forgets a partition that has left, and its windows. The shard does not lead.
+func (s *shard) dropPartition(p *partition) {
+	state := &p.topic.state
+	state.parts = slices.DeleteFunc(slices.Clone(state.parts), func(other *partition) bool { return other == p })
+	for _, sh := range state.shares {
+		windows := slices.DeleteFunc(slices.Clone(sh.windows), func(w *window) bool { return w.part == p })
+		sh.windows = windows
+		sh.stat.windows.Store(&windows)
+		s.touch(sh)
+	}
+}

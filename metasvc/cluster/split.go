@@ -1,0 +1,33 @@
+package cluster
+
+import (
+	"errors"
+
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+)
+
+func (mgr *Manager) awaitsSplit(d *catalog.DataGroup) bool {
+	awaits := mgr.replicas.Load().AwaitsSplit
+	return d.Source != 0 && awaits != nil && awaits(d)
+}
+
+// mayCampaign reports whether this node should start the first election of a group that was split off. Its
+// clients then do not wait for an election timeout. A majority of the replicas must be open to vote.
+func mayCampaign(v *view, d *catalog.DataGroup, g *Replica) bool {
+	if d.Source == 0 || d.Replicas[0] != v.self || !g.Raft.AwaitsFirstElection() {
+		return false
+	}
+	open := 0
+	for _, id := range d.Replicas {
+		open += count(v.replica(id, d.ID) != nil)
+	}
+	return open > len(d.Replicas)/2
+}
+
+func campaign(g *Replica) error {
+	if err := g.Raft.Campaign(0); !errors.Is(err, raftgroup.ErrNotLeader) { // else an election has begun
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package log
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+
+	"github.com/trivium-mq/trivium/storage/segment"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// SegmentsOf divides the segments by whether they hold live records of the given partitions. A segment
+// that is unused never holds any later. The log must be Complete. Writer only.
+func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint64) {
+	holds := make(map[uint64]bool)
+	for _, id := range partitions {
+		if p := l.Partition(id); p != nil {
+			for _, r := range p.snapshot().runs {
+				holds[r.seg.meta.ID] = true
+			}
+		}
+	}
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	known := make(map[uint64]bool)
+	for _, s := range l.segments {
+		known[s.meta.ID] = true
+		if holds[s.meta.ID] || s.file() == nil {
+			used = append(used, s.meta)
+		} else {
+			unused = append(unused, s.meta.ID)
+		}
+	}
+	for _, plan := range l.plans {
+		known[plan.index] = true
+	}
+	for _, r := range l.remoteSegments() {
+		if !known[r.ID] {
+			unused = append(unused, r.ID)
+		}
+	}
+	return used, unused
+}
+
+// Without returns a copy of m that lacks some segments.
+func (m *Manifest) Without(segments []uint64) *Manifest {
+	omitted := make(map[uint64]bool, len(segments))
+	for _, id := range segments {
+		omitted[id] = true
+	}
+	c := *m
+	c.Segments = slices.DeleteFunc(slices.Clone(m.Segments), func(s SegmentMeta) bool { return omitted[s.ID] })
+	c.Superseded = slices.DeleteFunc(slices.Clone(m.Superseded), func(r RunID) bool { return omitted[r.Segment] })
+	c.Remote = slices.DeleteFunc(slices.Clone(m.Remote), func(r RemoteSegment) bool { return omitted[r.ID] })
+	return &c
+}
+
+// LinkSegments durably creates dir as the directory of another log that has the segments of m. It makes
+// hard links to this log's files, or else copies them. What is missing here is missing there too. It may
+// run in any goroutine.
+func (l *Log) LinkSegments(dir string, m *Manifest) error {
+	defer l.PinLocal(m)()
+	wanted := make(map[string]bool)
+	for _, s := range m.Segments {
+		wanted[SegmentName(s.ID)] = true
+		wanted[SummaryName(s.ID)] = true
+		wanted[LostName(s.ID)] = true
+	}
+	if err := l.fs.MkdirAll(dir); err != nil {
+		return err
+	}
+	names, err := l.fs.List(l.dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if owner, isLink := segment.LinkOwner(name); !wanted[name] && !(isLink && wanted[owner]) {
+			continue
+		}
+		from, to := path.Join(l.dir, name), path.Join(dir, name)
+		if vfs.Link(l.fs, from, to) == nil {
+			continue
+		}
+		if err := copyFile(l.fs, from, to); err != nil && !errors.Is(err, fs.ErrNotExist) { // an eviction was finishing
+			return fmt.Errorf("log: copy %s: %w", from, err)
+		}
+	}
+	return l.fs.SyncDir(dir)
+}
+
+func copyFile(fsys vfs.FS, from, to string) error {
+	in, err := fsys.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	size, err := in.Size()
+	if err != nil {
+		return err
+	}
+	out, err := fsys.Create(to)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.NewOffsetWriter(out, 0), io.NewSectionReader(in, 0, size))
+	if err == nil {
+		err = out.Sync()
+	}
+	return errors.Join(err, out.Close())
+}

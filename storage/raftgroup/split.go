@@ -1,0 +1,70 @@
+package raftgroup
+
+import (
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// keySplitTerm holds the term of the checkpoint from which a replica was created by BeginSplit.
+const keySplitTerm = "SplitTerm"
+
+// EncodeServers returns a configuration for checkpoint.Meta.
+func EncodeServers(servers []Server) []byte {
+	return raft.EncodeConfiguration(configurationOf(servers))
+}
+
+// BeginSplit prepares the empty log of a group that starts from a checkpoint of another group. Its
+// elections continue from that checkpoint's term.
+func BeginSplit(log *wal.Group, term uint64, epoch uint32) error {
+	if err := SetEpoch(log, epoch); err != nil {
+		return err
+	}
+	if err := log.SetUint64([]byte(keySplitTerm), term); err != nil {
+		return err
+	}
+	return Begin(log, term)
+}
+
+// AwaitsFirstElection reports whether BeginSplit has created this replica, and it has heard of no
+// election since.
+func (g *Group) AwaitsFirstElection() bool {
+	split, _ := g.cfg.Group.GetUint64([]byte(keySplitTerm)) // 0 if absent
+	term, _ := Retired(g.cfg.Group)
+	return split != 0 && term == split
+}
+
+// Campaign starts an election at once, if this node leads in term or AwaitsFirstElection. No other node
+// can then hold a lease that the votes would break. A leader must have stopped serving. Campaign does not
+// wait for the outcome.
+func (g *Group) Campaign(term uint64) error {
+	select {
+	case <-g.stop:
+		return ErrNotLeader
+	default:
+	}
+	r := g.raft.Load()
+	if leads := r.State() == raft.Leader && r.CurrentTerm() == term; !leads && !g.AwaitsFirstElection() {
+		return ErrNotLeader
+	}
+	return g.timeOutNow(*g.current.Load())
+}
+
+// timeOutNow makes the library on trans start an election, as the target of a leadership transfer does.
+func (g *Group) timeOutNow(trans raft.Transport) error {
+	id, addr := raft.ServerID(g.cfg.NodeID), trans.LocalAddr()
+	req := raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
+		ID: []byte(id), Addr: trans.EncodePeer(id, addr)}}
+	return trans.TimeoutNow(id, addr, &req, &raft.TimeoutNowResponse{})
+}
+
+// Voters returns the voting members, this node first.
+func (g *Group) Voters() []Server {
+	self := slices.DeleteFunc(g.Servers(), func(s Server) bool { return s.Learner || s.ID != g.cfg.NodeID })
+	return append(self, g.voters()...)
+}
+
+// Epoch returns the epoch of the replica; see the function Epoch.
+func (g *Group) Epoch() uint32 { return Epoch(g.cfg.Group) }
