@@ -128,6 +128,21 @@ func (n *Node) Rebalance() error {
 	return n.request(http.MethodPost, "/api/cluster/rebalance", nil, nil)
 }
 
+// Isolate splits a queue or topic of the default tenant off into a new data group, and returns that group.
+func (n *Node) Isolate(name string) (uint32, error) {
+	api := n.API()
+	api.Timeout = time.Minute
+	response, err := api.Try(http.MethodPost, "/api/cluster/isolate", map[string]string{"vhost": "/", "name": name})
+	if err != nil {
+		return 0, err
+	}
+	var out struct {
+		Group uint32 `json:"data_group"`
+	}
+	err = json.Unmarshal([]byte(response), &out)
+	return out.Group, err
+}
+
 // QueueGroup returns the data group of a durable queue of the default tenant.
 func (n *Node) QueueGroup(name string) (uint32, error) { return n.dataGroup("queues", name) }
 

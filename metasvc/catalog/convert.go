@@ -507,7 +507,7 @@ func decodeDataGroup(m *pb.DataGroup) DataGroup {
 }
 
 func encodeSplit(v *Split) *pb.Split {
-	m := &pb.Split{Source: v.Source, Group: v.Group}
+	m := &pb.Split{Source: v.Source, Group: v.Group, Dedicated: v.Dedicated}
 	for _, t := range v.Topics {
 		m.Topics = append(m.Topics, &pb.Split_Topic{Id: t.ID[:], Partitions: t.Partitions})
 	}
@@ -518,7 +518,7 @@ func encodeSplit(v *Split) *pb.Split {
 }
 
 func decodeSplit(m *pb.Split) Split {
-	v := Split{Source: m.GetSource(), Group: m.GetGroup()}
+	v := Split{Source: m.GetSource(), Group: m.GetGroup(), Dedicated: m.GetDedicated()}
 	for _, t := range m.GetTopics() {
 		v.Topics = append(v.Topics, SplitTopic{ID: kernelpb.TopicID(t.Id), Partitions: t.Partitions})
 	}

@@ -23,6 +23,13 @@ type Split struct {
 	Group  uint32 // the new group
 	Topics []SplitTopic
 	Slots  []SplitSlots
+	// Dedicated becomes DataGroup.Dedicated of the new group.
+	Dedicated bool
+}
+
+// Lists reports whether a topic, or some of its partitions, leave.
+func (s *Split) Lists(topic kernel.TopicID) bool {
+	return slices.ContainsFunc(s.Topics, func(t SplitTopic) bool { return t.ID == topic })
 }
 
 // SplitTopic is a topic that leaves with its share groups, or some partitions of a spread topic.
@@ -163,7 +170,7 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 	if pending, ok := s.PendingSplit(split.Source); ok && pending.Group == split.Group {
 		s.splits = s.splits.Delete(numberKey(split.Source))
 	}
-	g := DataGroup{ID: split.Group, Replicas: op.Replicas, Ready: true, Epoch: op.Epoch, Source: split.Source}
+	g := DataGroup{ID: split.Group, Replicas: op.Replicas, Ready: true, Dedicated: split.Dedicated, Epoch: op.Epoch, Source: split.Source}
 	if err := (PutDataGroup{g}).apply(s, res); err != nil {
 		return err
 	}

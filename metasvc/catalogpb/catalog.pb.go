@@ -3307,6 +3307,7 @@ type Split struct {
 	Group         uint32                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"`
 	Topics        []*Split_Topic         `protobuf:"bytes,3,rep,name=topics,proto3" json:"topics,omitempty"`
 	Slots         []*Split_Slots         `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`
+	Dedicated     bool                   `protobuf:"varint,5,opt,name=dedicated,proto3" json:"dedicated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3367,6 +3368,13 @@ func (x *Split) GetSlots() []*Split_Slots {
 		return x.Slots
 	}
 	return nil
+}
+
+func (x *Split) GetDedicated() bool {
+	if x != nil {
+		return x.Dedicated
+	}
+	return false
 }
 
 type FinishSplit struct {
@@ -3976,12 +3984,13 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\tdedicated\x18\x0f \x01(\bR\tdedicated\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bsurvivor\x18\a \x01(\fR\bsurvivor\x12\x16\n" +
-	"\x06source\x18\x10 \x01(\rR\x06source\"\xa9\x02\n" +
+	"\x06source\x18\x10 \x01(\rR\x06source\"\xc7\x02\n" +
 	"\x05Split\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x124\n" +
 	"\x06topics\x18\x03 \x03(\v2\x1c.trivium.catalog.Split.TopicR\x06topics\x122\n" +
-	"\x05slots\x18\x04 \x03(\v2\x1c.trivium.catalog.Split.SlotsR\x05slots\x1a7\n" +
+	"\x05slots\x18\x04 \x03(\v2\x1c.trivium.catalog.Split.SlotsR\x05slots\x12\x1c\n" +
+	"\tdedicated\x18\x05 \x01(\bR\tdedicated\x1a7\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
 	"\n" +

@@ -175,6 +175,8 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 		mgr.balancer.request()
 	case clusterpb.Operation_PAUSE:
 		out.Index, err = mgr.pause(ctx, !op.Undo)
+	case clusterpb.Operation_ISOLATE:
+		out.Index, err = mgr.requestIsolation(ctx, kernelpb.TopicID(op.Topic))
 	case clusterpb.Operation_MOVE:
 		err = mgr.move(ctx, g, string(op.Node))
 	case clusterpb.Operation_BARRIER:

@@ -12,6 +12,7 @@ type rebalancer interface {
 	Rebalance(ctx context.Context) error
 	PreviewRebalance(ctx context.Context) ([]kernel.RebalanceStep, error)
 	PauseRebalance(ctx context.Context, paused bool) error
+	Isolate(ctx context.Context, topic kernel.TopicID) (group uint32, err error)
 }
 
 // clusterRebalance is POST /api/cluster/rebalance. It responds with the new status.
@@ -43,6 +44,33 @@ func clusterPause(paused bool) handler {
 		}
 		return c.noContent()
 	}
+}
+
+// clusterIsolate is POST /api/cluster/isolate. It responds when the topic is in a data group of its own.
+func clusterIsolate(c *call) error {
+	var body struct {
+		VHost string `json:"vhost"`
+		Name  string `json:"name"`
+	}
+	if err := c.read(&body); err != nil {
+		return err
+	}
+	if body.VHost == "" || body.Name == "" {
+		return badRequest(`expected a body of the form {"vhost": "...", "name": "..."}`)
+	}
+	auditOf(c.r).add(fields{"vhost": body.VHost, "name": body.Name})
+	topic, err := c.s.topology.UnpinnedTopic(body.VHost, body.Name)
+	if err != nil {
+		return err
+	}
+	if err := c.removeDeadlines(); err != nil {
+		return err
+	}
+	group, err := c.s.cluster.Isolate(c.r.Context(), topic.ID)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(fields{"data_group": group})
 }
 
 // loadInfo is a kernel.Load.

@@ -103,6 +103,8 @@ func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, erro
 
 func (f *fakeCluster) Rebalance(context.Context) error { return nil }
 
+func (f *fakeCluster) Isolate(context.Context, kernel.TopicID) (uint32, error) { return 4, nil }
+
 func (f *fakeCluster) PreviewRebalance(context.Context) ([]kernel.RebalanceStep, error) {
 	return []kernel.RebalanceStep{{Kind: kernel.RebalanceSplit, Group: 1, NewGroup: 4, Load: kernel.Load{kernel.LoadQueues: 12}}}, nil
 }
@@ -169,6 +171,9 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 200, `"node":"3"`, "recover"},
 		{"administrator", "GET", "cluster/settings", "", 200, `"cluster.heartbeat":"1s"`, ""},
 		{"administrator", "GET", "cluster/rebalance/plan", "", 200, `{"steps":[{"kind":"split","data_group":1,"new_data_group":4,"load":{"queues":12,`, ""},
+		{"monitoring", "POST", "cluster/isolate", `{"vhost":"/","name":"q"}`, 401, "", ""},
+		{"administrator", "POST", "cluster/isolate", `{"vhost":"/"}`, 400, "", ""},
+		{"administrator", "POST", "cluster/isolate", `{"vhost":"/","name":"absent"}`, 404, "", ""},
 		{"monitoring", "PUT", "cluster/rebalance/pause", "", 401, "", ""},
 		{"administrator", "PUT", "cluster/rebalance/pause", "", 204, "", "paused true"},
 		{"administrator", "DELETE", "cluster/rebalance/pause", "", 204, "", "paused false"},

@@ -38,6 +38,7 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"cluster/groups/{group}/leader", roleNodeAdministrator, methods{onPut: inCluster(clusterMove)}},
 	{"cluster/groups/{group}/recover", roleNodeAdministrator, methods{onPost: inCluster(clusterRecover)}},
 	{"cluster/settings", roleNodeAdministrator, methods{onGet: inCluster(clusterSettings), onPut: inCluster(clusterConfigure)}},
+	{"cluster/isolate", roleNodeAdministrator, methods{onPost: inCluster(clusterIsolate)}},
 	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
 	{"cluster/rebalance/plan", roleNodeAdministrator, methods{onGet: inCluster(clusterRebalancePlan)}},
 	{"cluster/rebalance/pause", roleNodeAdministrator, methods{onPut: inCluster(clusterPause(true)), onDelete: inCluster(clusterPause(false))}},

@@ -103,6 +103,22 @@ func (a *app) clusterRebalance() *cobra.Command {
 	return cmd
 }
 
+func (a *app) clusterIsolate() *cobra.Command {
+	cmd := a.verb("isolate NAME", "Give a queue or topic a data group of its own", 1, 1, func(c *client, args []string) error {
+		start := time.Now()
+		var out struct {
+			Group uint32 `json:"data_group"`
+		}
+		if err := c.do(http.MethodPost, "cluster/isolate", map[string]string{"vhost": a.tenant, "name": args[0]}, &out, nil); err != nil {
+			return err
+		}
+		return a.report(start, map[string]any{"data_group": out.Group}, "%s is alone in data group %d", cell(args[0]), out.Group)
+	})
+	cmd.Long = "Split a queue or topic off its data group, so that its traffic no longer delays its neighbours.\n" +
+		"Nothing else is placed on the new group. Clients of the old group wait as for a change of the leader."
+	return cmd
+}
+
 func (a *app) rebalance(c *client, wait bool) error {
 	start := time.Now()
 	var s clusterInfo

@@ -3,6 +3,7 @@ package topology
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 const (
@@ -143,9 +145,9 @@ func (s *Service) confirmMissing(ctx context.Context, lookup func() bool) error 
 // request looked it up.
 var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted or moved")
 
-// closedIfMissing converts a leader's CodeNotFound to errClosed.
+// closedIfMissing converts a leader's CodeNotFound and rpc.ErrMoved to errClosed.
 func closedIfMissing(err error) error {
-	if kernel.CodeOf(err) == kernel.CodeNotFound {
+	if kernel.CodeOf(err) == kernel.CodeNotFound || errors.Is(err, rpc.ErrMoved) {
 		return errClosed
 	}
 	return err

@@ -20,3 +20,18 @@ func Pinned(tenant *metacache.Tenant, t *kernel.Topic) bool {
 	id, _ := policy.Value(tenant.Policies().Queue(t.Name, kind).Policy, queuesettings.DataGroup)
 	return id == int64(t.Location.Group)
 }
+
+// UnpinnedTopic returns the topic of a queue, or a plain topic, that may leave its data group. Errors:
+// CodeNotFound, and CodePrecondition if it is Pinned.
+func (s *Service) UnpinnedTopic(tenantName, name string) (*kernel.Topic, error) {
+	tenant, known := s.cfg.View.Tenant(tenantName)
+	t, ok := s.cfg.View.State().Topic(tenantName, kernel.Plain, name)
+	switch {
+	case !known || !ok:
+		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", name, "no queue or topic '%s' in vhost '%s'", name, tenantName)
+	case Pinned(tenant, t):
+		return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name,
+			"an argument or a policy sets %s, which keeps '%s' in %v", queuesettings.DataGroup, name, t.Location)
+	}
+	return t, nil
+}

@@ -39,6 +39,7 @@ const (
 	Operation_CONFIGURE   Operation_Kind = 20 // change cluster-wide settings
 	Operation_RECOVER     Operation_Kind = 21 // continue target, which has lost its quorum, from one replica
 	Operation_PAUSE       Operation_Kind = 30 // stop balancing
+	Operation_ISOLATE     Operation_Kind = 31 // request the split that gives topic a data group of its own
 )
 
 // Enum value maps for Operation_Kind.
@@ -56,6 +57,7 @@ var (
 		20: "CONFIGURE",
 		21: "RECOVER",
 		30: "PAUSE",
+		31: "ISOLATE",
 	}
 	Operation_Kind_value = map[string]int32{
 		"UNSPECIFIED": 0,
@@ -70,6 +72,7 @@ var (
 		"CONFIGURE":   20,
 		"RECOVER":     21,
 		"PAUSE":       30,
+		"ISOLATE":     31,
 	}
 )
 
@@ -1404,6 +1407,7 @@ type Operation struct {
 	Settings      map[string]string      `protobuf:"bytes,20,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // CONFIGURE: new values by name
 	Epoch         uint32                 `protobuf:"varint,21,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                                                // RECOVER: the new epoch
 	AcceptLoss    bool                   `protobuf:"varint,22,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`                                                    // RECOVER
+	Topic         []byte                 `protobuf:"bytes,30,opt,name=topic,proto3" json:"topic,omitempty"`                                                                                 // ISOLATE
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1506,6 +1510,13 @@ func (x *Operation) GetAcceptLoss() bool {
 		return x.AcceptLoss
 	}
 	return false
+}
+
+func (x *Operation) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
 }
 
 type Outcome struct {
@@ -1881,7 +1892,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
 	"met_member\x18\x05 \x01(\bR\tmetMember\x12\x1c\n" +
 	"\theartbeat\x18\x06 \x01(\x03R\theartbeat\x12'\n" +
-	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\x9a\x04\n" +
+	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\xbd\x04\n" +
 	"\tOperation\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.trivium.cluster.Operation.KindR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x12\n" +
@@ -1893,10 +1904,11 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\bsettings\x18\x14 \x03(\v2(.trivium.cluster.Operation.SettingsEntryR\bsettings\x12\x14\n" +
 	"\x05epoch\x18\x15 \x01(\rR\x05epoch\x12\x1f\n" +
 	"\vaccept_loss\x18\x16 \x01(\bR\n" +
-	"acceptLoss\x1a;\n" +
+	"acceptLoss\x12\x14\n" +
+	"\x05topic\x18\x1e \x01(\fR\x05topic\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9b\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -1910,7 +1922,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\bFINALIZE\x10\b\x12\r\n" +
 	"\tCONFIGURE\x10\x14\x12\v\n" +
 	"\aRECOVER\x10\x15\x12\t\n" +
-	"\x05PAUSE\x10\x1e\"\x9e\x01\n" +
+	"\x05PAUSE\x10\x1e\x12\v\n" +
+	"\aISOLATE\x10\x1f\"\x9e\x01\n" +
 	"\aOutcome\x12+\n" +
 	"\x05error\x18\x01 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +

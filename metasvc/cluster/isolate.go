@@ -1,0 +1,73 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+)
+
+// Isolate splits a topic off into a dedicated data group, unless it is in one, and returns that group once
+// it has a leader. Errors: CodeNotFound, CodePrecondition and CodeInvalid (no effect), CodeUnavailable, and
+// CodeUnknown if the split is still pending after operateTime.
+func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group uint32, err error) {
+	ctx, cancel := context.WithTimeout(ctx, operateTime)
+	defer cancel()
+	for {
+		out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_ISOLATE, Topic: topic[:]})
+		if err != nil {
+			return 0, err
+		}
+		// The pending split may be another one, after which the request is repeated.
+		done := mgr.await(ctx, func(s *catalog.State) bool {
+			t, ok := s.TopicByID(topic)
+			if !ok {
+				return s.Revision() >= out.Index
+			}
+			_, pending := s.PendingSplit(t.Location.Group)
+			group = dedicatedGroup(s, t)
+			return s.Revision() >= out.Index && !pending
+		})
+		switch {
+		case !done:
+			return 0, kernel.Errorf(kernel.CodeUnknown, "", "", "the split is not finished and continues; check trivium cluster status")
+		case group != 0:
+			_, _ = mgr.awaitLeader(ctx, group) // the split is done even if the election takes longer
+			return group, nil
+		}
+	}
+}
+
+// dedicatedGroup returns the dedicated data group that has all partitions of a topic, or 0.
+func dedicatedGroup(s *catalog.State, t *kernel.Topic) uint32 {
+	if g, ok := s.DataGroup(t.Location.Group); ok && g.Dedicated && len(t.Locations()) == 1 {
+		return g.ID
+	}
+	return 0
+}
+
+// requestIsolation runs on the catalog leader. It begins the split unless the topic's group has a pending
+// one, and returns the catalog's revision.
+func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) (uint64, error) {
+	mgr.planning.Lock()
+	defer mgr.planning.Unlock()
+	cat := mgr.replicas.Load().Catalog
+	state := cat.State()
+	t, ok := state.TopicByID(topic)
+	if !ok {
+		return 0, kernel.Errorf(kernel.CodeNotFound, "topic", topic.String(), "the topic does not exist")
+	}
+	_, pending := state.PendingSplit(t.Location.Group)
+	switch {
+	case !state.CanLeave(t):
+		return 0, kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is stored on the node of its connection, not in a data group", t.Name)
+	case len(t.Locations()) > 1:
+		return 0, kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "the partitions of '%s' are in several data groups, and groups do not merge", t.Name)
+	case pending || dedicatedGroup(state, t) != 0:
+		return state.Revision(), nil
+	}
+	split := catalog.Split{Source: t.Location.Group, Group: state.NextDataGroupID(), Topics: []catalog.SplitTopic{{ID: topic}}, Dedicated: true}
+	res, err := cat.Do(ctx, catalog.BeginSplit{Split: split})
+	return res.Revision, err
+}
