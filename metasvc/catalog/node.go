@@ -62,7 +62,7 @@ type DrainNode struct {
 }
 
 // ForgetNodes drops all current and removed members and ends all processes, so that the
-// catalog can start a new cluster.
+// catalog can start a new cluster. It also drops the pending splits, for which a single node has no use.
 type ForgetNodes struct{}
 
 // putRemoved restores a RemovedNode from a snapshot.
@@ -138,6 +138,7 @@ func (op putRemoved) apply(s *State, _ *Result) error {
 func (op ForgetNodes) apply(s *State, res *Result) error {
 	s.Processes(func(id kernel.ProcessID, _ string) { s.endProcess(id, res) })
 	s.nodes, s.removed = pmap.Map[*Node]{}, pmap.Map[*RemovedNode]{}
+	s.splits = pmap.Map[*Split]{}
 	return res.changed(op)
 }
 

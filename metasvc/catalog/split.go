@@ -171,6 +171,9 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 		s.splits = s.splits.Delete(numberKey(split.Source))
 	}
 	g := DataGroup{ID: split.Group, Replicas: op.Replicas, Ready: true, Dedicated: split.Dedicated, Epoch: op.Epoch, Source: split.Source}
+	if source, ok := s.DataGroup(split.Source); ok && len(source.Replicas) == 1 && !slices.Contains(g.Replicas, source.Replicas[0]) {
+		g.Replicas = source.Replicas // its node has become a new cluster since the split was logged
+	}
 	if err := (PutDataGroup{g}).apply(s, res); err != nil {
 		return err
 	}

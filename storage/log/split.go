@@ -81,6 +81,10 @@ func (l *Log) LinkSegments(dir string, m *Manifest) error {
 			continue
 		}
 		from, to := path.Join(l.dir, name), path.Join(dir, name)
+		// A link of an earlier attempt would fail this one, and the copy would then truncate the original.
+		if err := l.fs.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 		if vfs.Link(l.fs, from, to) == nil {
 			continue
 		}

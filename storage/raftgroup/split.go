@@ -28,6 +28,12 @@ func BeginSplit(log *wal.Group, term uint64, epoch uint32) error {
 	return Begin(log, term)
 }
 
+// SplitOff reports whether BeginSplit has prepared a log.
+func SplitOff(log *wal.Group) bool {
+	term, _ := log.GetUint64([]byte(keySplitTerm)) // 0 if absent
+	return term != 0
+}
+
 // AwaitsFirstElection reports whether BeginSplit has created this replica, and it has heard of no
 // election since.
 func (g *Group) AwaitsFirstElection() bool {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
 // CopyTo gives another data group, which is being split off, its own objects of remote segments. The two
@@ -17,23 +17,34 @@ func (m *Manager) CopyTo(ctx context.Context, group uint32, segments []log.Segme
 	if err := m.bucket.Outage(); err != nil && len(segments) > 0 {
 		return err
 	}
-	store := m.bucket.cfg.Store
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(transfers)
 	for _, meta := range segments {
 		workers.Go(func() error {
 			ctx, cancel := transferContext(ctx, meta.Size)
 			defer cancel()
-			key := groupPrefix(m.bucket.cfg.Cluster, group) + objectName(meta)
-			if info, err := store.Stat(ctx, key); err == nil && info.Size == meta.Size {
-				return nil
-			}
-			// The new group repairs an absent object or reports its loss, as this one would.
-			if err := store.Copy(ctx, m.Key(meta), key); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("copy %s: %w", m.Key(meta), err)
-			}
-			return nil
+			return m.copyTo(ctx, group, meta)
 		})
 	}
 	return workers.Wait()
+}
+
+// copyTo copies one object, which may so far exist only under a former cluster ID. If there is none, the
+// new group repairs it or reports its loss, as this one would.
+func (m *Manager) copyTo(ctx context.Context, group uint32, meta log.SegmentMeta) error {
+	cfg := &m.bucket.cfg
+	key := groupPrefix(cfg.Cluster, group) + objectName(meta)
+	if info, err := cfg.Store.Stat(ctx, key); err == nil && info.Size == meta.Size {
+		return nil
+	}
+	for _, cluster := range append([]string{cfg.Cluster}, cfg.Former...) {
+		source := groupPrefix(cluster, m.group) + objectName(meta)
+		switch err := cfg.Store.Copy(ctx, source, key); {
+		case err == nil:
+			return nil
+		case !errors.Is(err, objectstore.ErrNotFound):
+			return fmt.Errorf("copy %s: %w", source, err)
+		}
+	}
+	return nil
 }

@@ -42,7 +42,7 @@ type LostRange struct {
 // Inspect checks a stopped group. It reads the checkpoints and KV files under dir,
 // setting corrupt ones aside, and verifies the segments against the newest intact
 // checkpoint without changing them.
-func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
+func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, error) {
 	store, err := checkpoint.Open(fsys, path.Join(dir, "checkpoints"))
 	if err != nil {
 		return nil, fmt.Errorf("store: inspect: %w", err)
@@ -76,7 +76,7 @@ func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 	if sv == nil {
 		return in, nil
 	}
-	return in, in.verifySegments(fsys, segments, sv)
+	return in, in.verifySegments(fsys, group, segments, sv)
 }
 
 // readKeys reads the KV state of a checkpoint.
@@ -88,8 +88,8 @@ func readKeys(fsys vfs.FS, dir string, sv *snapshot.State, rest *bufio.Reader) e
 }
 
 // verifySegments verifies the segments that a checkpoint names.
-func (in *Inspection) verifySegments(fsys vfs.FS, dir string, sv *snapshot.State) error {
-	names, err := partitionNames(sv)
+func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *snapshot.State) error {
+	names, err := partitionNames(group, sv)
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func gaps(p log.PartitionMeta, runs []segment.Run) (out [][2]int64) {
 }
 
 // partitionNames maps a checkpoint's partition IDs to topics and indexes.
-func partitionNames(sv *snapshot.State) (map[uint64]LostRange, error) {
+func partitionNames(group uint32, sv *snapshot.State) (map[uint64]LostRange, error) {
 	names := make(map[uint64]LostRange)
 	if sv.Tables == nil {
 		return names, nil
@@ -188,7 +188,7 @@ func partitionNames(sv *snapshot.State) (map[uint64]LostRange, error) {
 			return nil, err
 		}
 	}
-	m := newReplica(Config{Shards: 1}).fsm
+	m := newReplica(Config{ID: group, Shards: 1}).fsm
 	m.SetLog(records)
 	if err := m.Load(sv); err != nil {
 		return nil, err

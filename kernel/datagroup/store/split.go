@@ -16,13 +16,13 @@ import (
 var errIncomplete = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader is still fetching segments"}
 
 // PrepareSplit does the slow parts of a split while the replica serves in term. It needs s.Group and
-// s.Topics, and sets s.Omitted and s.Copied. After it has succeeded, the replica moves no segments to the
+// s.Topics, and sets s.Copied. After it has succeeded, the replica moves no segments to the
 // object store for the rest of the term.
 func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) error {
 	if rep.disk.low.Load() {
 		return errLowDisk
 	}
-	err := rep.selectSegments(ctx, s) // most objects are copied while uploads go on
+	err := rep.copySegments(ctx, s) // most objects are copied while uploads go on
 	if err != nil {
 		return err
 	}
@@ -36,40 +36,24 @@ func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) err
 		err = rep.awaitFlush(ctx)
 	}
 	if err == nil {
-		err = rep.selectSegments(ctx, s)
+		err = rep.copySegments(ctx, s)
 	}
 	rep.tierHeld.Store(err == nil && rep.leading.Load() == term)
 	return err
 }
 
-// selectSegments finds the segments that the new group of s needs, and copies the remote ones that are
-// not in s.Copied yet.
-func (rep *Replica) selectSegments(ctx context.Context, s *Split) error {
-	var partitions []uint64
-	for _, t := range s.Topics {
-		for _, p := range rep.partitions(t.ID) {
-			if t.Includes(p.Index) {
-				partitions = append(partitions, uint64(p.ID))
-			}
-		}
-	}
-	rep.fsm.Lock()
+// copySegments copies the remote segments that the new group of s needs, except those in s.Copied.
+func (rep *Replica) copySegments(ctx context.Context, s *Split) error {
 	records := rep.fsm.Log()
-	used, unused := records.SegmentsOf(partitions)
-	complete := records.Complete()
-	rep.fsm.Unlock()
+	used, _, complete := rep.segmentsOf(s)
 	if !complete {
 		return errIncomplete
 	}
-	copied := make(map[uint64]bool)
-	for _, id := range s.Copied {
-		copied[id] = true
-	}
+	copied := setOf(s.Copied)
 	remote := slices.DeleteFunc(used, func(meta log.SegmentMeta) bool {
 		_, uploaded := records.RemoteSegment(meta.ID)
 		return !uploaded || copied[meta.ID]
 	})
-	s.Omitted = unused
 	if len(remote) == 0 {
 		return nil
 	}
@@ -83,6 +67,32 @@ func (rep *Replica) selectSegments(ctx context.Context, s *Split) error {
 		s.Copied = append(s.Copied, meta.ID)
 	}
 	return nil
+}
+
+func setOf(ids []uint64) map[uint64]bool {
+	set := make(map[uint64]bool, len(ids))
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
+}
+
+// segmentsOf divides the segments by whether the new group of s needs them. complete reports that none is
+// missing; a missing one counts as used.
+func (rep *Replica) segmentsOf(s *Split) (used []log.SegmentMeta, unused []uint64, complete bool) {
+	var partitions []uint64
+	for _, t := range s.Topics {
+		for _, p := range rep.partitions(t.ID) {
+			if t.Includes(p.Index) {
+				partitions = append(partitions, uint64(p.ID))
+			}
+		}
+	}
+	rep.fsm.Lock()
+	defer rep.fsm.Unlock()
+	records := rep.fsm.Log()
+	used, unused = records.SegmentsOf(partitions)
+	return used, unused, records.Complete()
 }
 
 // Resign stops serving in term as if it had ended, although the node still leads the Raft group. The
@@ -100,11 +110,19 @@ func (rep *Replica) Resign(term uint64) error {
 // LogSplit logs a split after Resign, as the last entry of term, and waits until it is applied. Errors:
 // CodePrecondition and CodeUnavailable (no effect), CodeUnknown.
 func (rep *Replica) LogSplit(ctx context.Context, term uint64, s *Split) error {
-	applied, err := rep.prop.lastCommand(term, fsm.SplitCommand(s))
+	applied, err := rep.proposeSplit(term, s)
 	if err == nil {
 		_, err = result(ctx, applied)
 	}
 	return err
+}
+
+// proposeSplit sets s.Omitted only now, because s may have more topics than when it was prepared.
+func (rep *Replica) proposeSplit(term uint64, s *Split) (<-chan fsm.CommandResult, error) {
+	_, unused, _ := rep.segmentsOf(s)
+	copied := setOf(s.Copied) // the new group must know these objects to delete them
+	s.Omitted = slices.DeleteFunc(unused, func(id uint64) bool { return copied[id] })
+	return rep.prop.lastCommand(term, fsm.SplitCommand(s))
 }
 
 // lastCommand proposes a command in a term in which the proposer has stepped down.

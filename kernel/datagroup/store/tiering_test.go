@@ -151,7 +151,7 @@ func TestRestartReadsNothingFromTheStore(t *testing.T) {
 	if !x.g.FullyReplicated() {
 		t.Error("the replica misses segments after a restart without the store")
 	}
-	in, err := Inspect(x.fs, "data/p1", "data/p1/segments")
+	in, err := Inspect(x.fs, 1, "data/p1", "data/p1/segments")
 	if err != nil || len(in.Segments) > 0 {
 		t.Errorf("Inspect reports %+v, %v; want no bad segments", in, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"path"
 	"slices"
 	"sync"
@@ -252,41 +253,52 @@ func (b *job) run() error {
 	return b.to.commit(encoded)
 }
 
-// openBetweenSplits opens the data groups and exports the catalog. It repeats that until each split is in
-// all of them or in none, because the records that leave would otherwise be in no group of the backup.
+// openBetweenSplits opens the data groups and exports the catalog. It repeats that until no group is split
+// or deleted meanwhile, because the records that leave in a split would be in no group of the backup.
 func (b *job) openBetweenSplits(ctx context.Context) (ids []uint32, _ []replica, _ error) {
 	for {
 		if err := b.awaitCatalog(ctx); err != nil {
 			return nil, nil, err
 		}
 		before := b.node.Catalog.State()
-		ids = nil
-		before.DataGroups(func(g *catalog.DataGroup) {
-			if g.Ready {
-				ids = append(ids, g.ID)
-			}
-		})
+		ids = readyGroups(before)
 		replicas, err := b.openBetweenCommits(ctx, ids)
-		if err != nil {
-			return nil, nil, err
+		if err == nil {
+			err = b.catalog(ctx)
 		}
-		if err := b.catalog(ctx); err != nil {
-			closeAll(replicas)
-			return nil, nil, err
+		after := b.node.Catalog.State()
+		again := !slices.Equal(ids, readyGroups(after))
+		if err != nil { // a split ends the term of a leader that was sending its replica
+			after.PendingSplits(func(*catalog.Split) { again = true })
 		}
-		split := slices.ContainsFunc(replicas, func(r replica) bool { return r.header().Split != 0 && !before.SplitDone(r.header().Split) })
-		b.node.Catalog.State().DataGroups(func(g *catalog.DataGroup) { split = split || g.Source != 0 && !before.SplitDone(g.ID) })
-		if !split {
+		for _, r := range replicas {
+			again = again || r.header().Split != 0 && !before.SplitDone(r.header().Split)
+		}
+		if err == nil && !again {
 			return ids, replicas, nil
 		}
 		closeAll(replicas)
+		if !again {
+			return nil, nil, err
+		}
 		if err := b.discardCatalog(); err != nil {
 			return nil, nil, err
 		}
 		if !kernel.Sleep(ctx, splitPause) {
-			return nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "a data group is being split; try again")
+			return nil, nil, cmp.Or(err, error(errSplitting))
 		}
 	}
+}
+
+var errSplitting = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "a data group is being split; try again"}
+
+func readyGroups(state *catalog.State) (ids []uint32) {
+	state.DataGroups(func(g *catalog.DataGroup) {
+		if g.Ready {
+			ids = append(ids, g.ID)
+		}
+	})
+	return ids
 }
 
 // discardCatalog undoes catalog.
@@ -294,6 +306,9 @@ func (b *job) discardCatalog() error {
 	b.manifest.Groups = nil
 	dir := path.Join(b.scratch, datadir.CatalogDir)
 	names, err := b.fs.List(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
 	for _, name := range names {
 		err = errors.Join(err, b.fs.Remove(path.Join(dir, name)))
 	}

@@ -136,7 +136,7 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 		if err == nil {
 			_, err = raftgroup.Isolate(w.Group(id), kept[id], file.RaftID())
 		}
-		if err == nil {
+		if _, known := state.DataGroup(id); err == nil && known {
 			err = raftgroup.SetEpoch(w.Group(id), 0) // the next start takes the catalog's
 		}
 	}
@@ -150,7 +150,7 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 }
 
 // inspectGroups returns the newest checkpoint of each ready data group that this node has, and
-// records what it lacks.
+// records what it lacks. That includes the groups of splits that its catalog has not finished.
 func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wal.WAL, state *catalog.State, accept bool) (map[uint32]checkpoint.Meta, error) {
 	var ready, missing []uint32
 	state.DataGroups(func(g *catalog.DataGroup) {
@@ -158,11 +158,16 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 			ready = append(ready, g.ID)
 		}
 	})
+	stored, err := StoredGroups(fsys, dir, w)
+	if err != nil {
+		return nil, err
+	}
+	ready = append(ready, slices.DeleteFunc(stored, func(id uint32) bool { return state.SplitDone(id) || !raftgroup.SplitOff(w.Group(id)) })...)
 	out.Messages = map[uint32]uint64{}
 	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
 	for _, id := range ready {
 		home := path.Join(dir, GroupDir(id))
-		in, err := store.Inspect(fsys, home, path.Join(home, "segments"))
+		in, err := store.Inspect(fsys, id, home, path.Join(home, "segments"))
 		if err != nil {
 			return nil, err
 		}

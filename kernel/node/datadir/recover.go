@@ -174,7 +174,7 @@ func (r *recovery) run() error {
 	}
 	base, found := map[uint32]uint64{metasvc.CatalogGroup: meta.index}, map[uint32]*store.Inspection{}
 	for _, id := range r.groups {
-		in, err := store.Inspect(r.fs, path.Join(r.work, GroupDir(id)), path.Join(r.dir, GroupDir(id), "segments"))
+		in, err := store.Inspect(r.fs, id, path.Join(r.work, GroupDir(id)), path.Join(r.dir, GroupDir(id), "segments"))
 		if err != nil {
 			return err
 		}

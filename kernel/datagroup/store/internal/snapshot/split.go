@@ -38,14 +38,15 @@ func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
 
 // writeSplit creates the new group's replica and then removes the keys that it takes. The group's own
 // checkpoint follows, so the split is replayed after a crash unless both are done.
-func (w *Writer) writeSplit(j *Job, term uint64) error {
+func (w *Writer) writeSplit(j *Job, meta checkpoint.Meta) error {
 	s := j.split
-	if slices.ContainsFunc(s.Members, func(m raftgroup.Server) bool { return m.ID == w.NodeID }) {
+	if members := w.membersOf(s); members != nil {
+		first := checkpoint.Meta{Index: j.index, Term: meta.Term, Configuration: members, ConfigurationIndex: j.index}
 		err := w.Create(s.Group, func(dir string, log *wal.Group) error {
-			if err := w.writeReplica(j, dir, term); err != nil {
+			if err := w.writeReplica(j, dir, first); err != nil {
 				return err
 			}
-			return raftgroup.BeginSplit(log, term, s.Epoch)
+			return raftgroup.BeginSplit(log, meta.Term, s.Epoch)
 		})
 		if err != nil {
 			return fmt.Errorf("create data group %d: %w", s.Group, err)
@@ -54,9 +55,21 @@ func (w *Writer) writeSplit(j *Job, term uint64) error {
 	return w.Keys.Remove(s.Keys, j.index)
 }
 
+// membersOf returns the encoded configuration of the new group, or nil if this node is not in it. A node that
+// has become a new cluster has another ID than in the split, and is the only one left to create the group.
+func (w *Writer) membersOf(s *Split) []byte {
+	switch {
+	case slices.ContainsFunc(s.Members, func(m raftgroup.Server) bool { return m.ID == w.NodeID }):
+		return raftgroup.EncodeServers(s.Members)
+	case w.Alone():
+		return raftgroup.SoleConfiguration(w.NodeID)
+	}
+	return nil
+}
+
 // writeReplica writes the new group's first checkpoint and its files. The checkpoint has the tables and
 // windows of both groups; each drops those of the other when it loads them.
-func (w *Writer) writeReplica(j *Job, dir string, term uint64) error {
+func (w *Writer) writeReplica(j *Job, dir string, meta checkpoint.Meta) error {
 	s := j.split
 	manifest, err := j.plan.Manifest()
 	if err != nil {
@@ -74,6 +87,5 @@ func (w *Writer) writeReplica(j *Job, dir string, term uint64) error {
 	if err != nil {
 		return err
 	}
-	meta := checkpoint.Meta{Index: j.index, Term: term, Configuration: raftgroup.EncodeServers(s.Members), ConfigurationIndex: j.index}
 	return store.Write(meta, func(out io.Writer) error { return j.write(out, manifest, chain) })
 }

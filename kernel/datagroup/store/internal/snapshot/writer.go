@@ -270,7 +270,7 @@ func (w *Writer) checkpoint(j *Job) error {
 		return err
 	}
 	if j.split != nil {
-		if err := w.writeSplit(j, meta.Term); err != nil {
+		if err := w.writeSplit(j, meta); err != nil {
 			return err
 		}
 	}
