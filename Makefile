@@ -134,12 +134,14 @@ crash: build ## long crash run: many rounds of kill -9, many more simulated hist
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/datagroup/store
 
-simulate: ## simulate SEEDS cluster histories (default 200000) and STREAMS stream histories (1000), from seed FIRST (1)
+simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000) and STREAMS stream histories (1000), from seed FIRST (1)
 	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
+	TRIVIUM_HISTORIES=$(or $(SPLITS),10000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestSplitHistories$$' -v ./kernel/datagroup/store
 	TRIVIUM_HISTORIES=$(or $(STREAMS),1000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness
+	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run BackupAfterADeletedGroup ./integration/backup
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 1h -v -run HostileTenantInACluster ./integration/pressure
 

@@ -72,10 +72,10 @@ func (n *wlife) churn() {
 
 // purge archives the ready records of g.
 func (n *wlife) purge(g *wgroup) {
-	if g.dying {
+	sh := n.g.shareGroup(g.id)
+	if sh == nil || g.dying {
 		return // the model expects a dead letter, and a purge creates none
 	}
-	sh := n.g.shareGroup(g.id)
 	sh.topic.shard.call(func() {
 		if term := sh.topic.shard.term; term != 0 {
 			g.purged[term] = true

@@ -15,7 +15,7 @@ func (w *world) settleDown() {
 	w.net.Heal()
 	for _, n := range w.nodes {
 		if n.alive() {
-			n.life.fault.Clear()
+			n.process.fault.Clear()
 		} else {
 			n.start()
 		}
@@ -27,11 +27,17 @@ func (w *world) settleDown() {
 		}
 	}
 	for _, g := range w.truth.groups {
-		w.subscribe(g, false)
+		for _, part := range w.truth.partsOf(g.topic) {
+			w.subscribe(g, false).fixed = part
+		}
 	}
 	for round := 0; !w.done(); round++ {
-		if w.leader() == nil {
-			return
+		for _, d := range w.data {
+			l := w.leader(d)
+			if l == nil {
+				return
+			}
+			l.beginSplit()
 		}
 		if round == 60 {
 			w.failf("%w: %s", errUnsettled, w.stuck())
@@ -43,21 +49,31 @@ func (w *world) settleDown() {
 			}
 		}
 		w.quiet()
-		for _, n := range w.nodes {
-			if n.alive() {
-				n.life.pull()
-				n.life.g.tick()
-				n.life.endClaims()
-			}
+		for _, l := range w.lives() {
+			l.pull()
+			l.g.tick()
+			l.endClaims()
 		}
 		w.net.Advance(100 * time.Millisecond)
 		w.quiet()
 	}
-	w.compare()
-	w.truth.check()
-	for _, n := range w.nodes {
-		w.count(n.life)
+	for _, d := range w.data {
+		w.compare(d)
+		w.truth.check(w.nodes[0].replica(d))
 	}
+	for _, l := range w.lives() {
+		w.count(l)
+	}
+}
+
+// lives returns all open replicas.
+func (w *world) lives() (all []*wlife) {
+	for _, n := range w.nodes {
+		if n.alive() {
+			all = append(all, n.process.lives...)
+		}
+	}
+	return all
 }
 
 // drain rejoins if necessary and acks all deliveries.
@@ -80,35 +96,57 @@ func (w *world) done() bool { return w.stuck() == "" }
 
 // stuck describes the outstanding work, or returns "" if there is none.
 func (w *world) stuck() string {
-	for _, c := range w.clients {
-		if p, ok := c.(interface{ done() bool }); ok && !p.done() {
-			return fmt.Sprintf("%T", c)
+	for i := 0; i < len(w.clients); i++ { // a wsender may add another
+		if p, ok := w.clients[i].(interface{ done() bool }); ok && !p.done() {
+			return fmt.Sprintf("%T", p)
 		}
 	}
-	for _, n := range w.nodes {
-		l := n.life
-		switch {
-		case l == nil || l.raft.Behind() || l.raft.AppliedIndex() != w.nodes[0].life.raft.AppliedIndex():
-			return "a replica is lagging"
-		case !l.g.FullyReplicated():
-			return "a replica lacks segments"
+	for _, d := range w.data {
+		if d.request != nil {
+			return "a split is pending"
 		}
-		for _, g := range w.truth.groups {
-			for _, win := range l.g.shareGroup(g.id).windows {
-				if win.Unsettled(win.part.Log.End()) > 0 {
-					return "records are unsettled"
-				}
+		for _, n := range w.nodes {
+			if work := n.replica(d).stuck(); work != "" {
+				return fmt.Sprintf("data group %d, node %d: %s", d.id, n.i, work)
 			}
 		}
 	}
 	return ""
 }
 
-// compare checks that all replicas are equal.
-func (w *world) compare() {
+// stuck is world.stuck for one replica, which may be nil. That of node 0 must not be stuck.
+func (n *wlife) stuck() string {
+	switch {
+	case n == nil || n.raft.Behind() || n.raft.AppliedIndex() < n.data.committed || n.raft.AppliedIndex() != n.w.nodes[0].replica(n.data).raft.AppliedIndex():
+		return "the replica is lagging"
+	case !n.g.FullyReplicated():
+		return "the replica lacks segments"
+	case n.g.snapshots.Splitting():
+		return "the replica has not written the files of a split"
+	}
+	for _, g := range n.w.truth.groups {
+		for _, win := range n.windows(g) {
+			if win.Unsettled(win.part.Log.End()) > 0 {
+				return "records are unsettled"
+			}
+		}
+	}
+	return ""
+}
+
+// windows returns the replica's windows of a share group.
+func (n *wlife) windows(g *wgroup) []*window {
+	if sh := n.g.shareGroup(g.id); sh != nil {
+		return sh.windows
+	}
+	return nil
+}
+
+// compare checks that all replicas of a data group are equal.
+func (w *world) compare(d *wdata) {
 	var want digest
 	for i, n := range w.nodes {
-		got, err := digestOf(n.life.g)
+		got, err := digestOf(n.replica(d).g)
 		if err != nil {
 			w.failf("node %d: %v", i, err)
 			return
@@ -117,30 +155,43 @@ func (w *world) compare() {
 			want = got
 		}
 		if got != want {
-			w.failf("node %d: digest = %x, want %x as on node 0", i, got, want)
+			w.failf("data group %d, node %d: digest = %x, want %x as on node 0", d.id, i, got, want)
 		}
 		w.note(int(got.tables), int(got.windows), int(got.keys), int(got.records))
 		for _, c := range w.clients {
 			if k, ok := c.(*wkeys); ok {
-				k.check(n.life)
+				k.check(n.replica(d))
 			}
 		}
 	}
 }
 
-// check verifies the final state.
-func (t *truth) check() {
-	g := t.w.nodes[0].life.g
-	for _, id := range t.parts {
-		t.checkPartition(g.partition(id))
+// check verifies the final state of a data group.
+func (t *truth) check(n *wlife) {
+	owned := n.data.owns()
+	for id := range t.topics {
+		if has := n.g.partition(id) != nil; has != owned.has(id) {
+			t.w.failf("data group %d has partition %d = %v, want the opposite", n.data.id, id, has)
+			return
+		}
+	}
+	for _, id := range owned.among(t.parts) {
+		t.checkPartition(n.g.partition(id))
 	}
 	for _, x := range t.groups {
-		for _, w := range g.shareGroup(x.id).windows {
+		if got, want := len(n.windows(x)), len(owned.among(t.partsOf(x.topic))); got != want {
+			t.w.failf("data group %d has %d windows of group %d, want %d", n.data.id, got, x.id, want)
+		}
+		for _, w := range n.windows(x) {
 			t.checkWindow(x, w)
 		}
 	}
-	there := t.read(g.partition(t.deadLetterPart))
-	for token := range t.tombed {
+	deadLetters := n.g.partition(t.deadLetterPart)
+	if deadLetters.topic.ID != n.data.deadLetterTopic {
+		t.w.failf("data group %d has its dead letters in topic %v, want %v", n.data.id, deadLetters.topic.ID, n.data.deadLetterTopic)
+	}
+	there := t.read(deadLetters)
+	for token := range n.data.tombed {
 		if !slices.Contains(there, token) {
 			t.w.failf("committed dead letter of record %d is missing", token)
 		}
@@ -166,7 +217,13 @@ func (t *truth) read(p *partition) (tokens []uint64) {
 // checkPartition checks that each confirmed record is stored once, in connection order,
 // and after all records that were confirmed before it was sent.
 func (t *truth) checkPartition(p *partition) {
-	t.read(p)
+	stored := t.read(p)
+	if want := p.Log.End() - p.Log.Start(); int64(len(stored)) != want {
+		t.w.failf("partition %d: read %d records, want %d", p.ID, len(stored), want)
+	}
+	for i, token := range stored {
+		t.is(place{p.ID, p.Log.Start() + int64(i)}, token)
+	}
 	places := make(map[uint64]int64)
 	last := make(map[*int]uint64)
 	began := 0

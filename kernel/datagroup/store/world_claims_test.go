@@ -48,7 +48,7 @@ func (s *wmember) reclaim() {
 			s.term = shard.term
 			s.w.seen.reclaimed++
 		}
-		id := kernel.RecordID{Partition: s.life.g.partition(at.part).Index, Offset: at.offset}
+		id := kernel.RecordID{Partition: s.w.truth.indexes[at.part], Offset: at.offset}
 		if got := s.m.Reclaim([]kernel.RecordID{id})[0]; got != open {
 			s.w.failf("group %d, partition %d: Reclaim(%d) = %v while the claim period is open = %v", g.id, at.part, at.offset, got, open)
 		}

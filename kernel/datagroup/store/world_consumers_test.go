@@ -14,6 +14,7 @@ type wmember struct {
 	m      *Consumer
 	sh     *shareGroup
 	auto   bool
+	fixed  PartitionID // if not 0, it always joins the data group of this partition
 	ended  bool
 	held   []wheld
 	term   uint64
@@ -64,6 +65,14 @@ func (s *wmember) act() {
 }
 
 func (s *wmember) join() bool {
+	switch parts := s.w.truth.partsOf(s.group.topic); {
+	case s.fixed != 0:
+		s.part = s.fixed
+	case len(s.claims) > 0:
+		s.part = s.claims[0].part
+	default:
+		s.part = parts[s.w.rng.Intn(len(parts))]
+	}
 	if !s.connect() {
 		return false
 	}
@@ -73,7 +82,7 @@ func (s *wmember) join() bool {
 	fresh := &now
 	m, err := s.life.g.Join(s.group.id, kernel.ConsumerOptions{AutoSettle: s.auto}, fresh)
 	if err != nil {
-		if kernel.CodeOf(err) != kernel.CodeUnavailable {
+		if kernel.CodeOf(err) != kernel.CodeUnavailable && s.life.data.owns().has(s.part) {
 			s.w.failf("join: %v", err)
 		}
 		s.leave()
@@ -168,6 +177,6 @@ func (s *wmember) settleRun(o kernel.Outcome, from, n int) {
 			s.w.seen.accepted++
 		}
 		s.group.say(at, s.term, o)
-		s.m.Settle(o, s.life.g.partition(at.part).Index, at.offset, at.offset)
+		s.m.Settle(o, s.w.truth.indexes[at.part], at.offset, at.offset)
 	}
 }

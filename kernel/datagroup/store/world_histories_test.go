@@ -5,41 +5,47 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/storage/kv"
 )
 
 // TestClusterHistories runs seeded histories of three or five replicas on simulated
 // networks, disks and clocks. TRIVIUM_HISTORIES sets their number and TRIVIUM_SEED the
 // first seed.
 func TestClusterHistories(t *testing.T) {
-	keys, err := kv.OpenMemory()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer keys.Close()
 	usual := int64(2000)
 	if testing.Short() {
 		usual = 100
 	}
-	n, first := setting("TRIVIUM_HISTORIES", usual), setting("TRIVIUM_SEED", 1)
-	var all wseen
-	for seed := first; seed < first+n; seed++ {
-		w, err := runWorld(seed, keys, 0)
-		if err != nil {
-			t.Fatal(err)
+	n, all := runHistories(t, usual, func(*world) {})
+	if n >= 500 && !all.enough(n) {
+		t.Errorf("coverage counters are below their minimums: %+v", all)
+	}
+}
+
+// runHistories runs the histories that the environment selects, or else the usual number. prepare is
+// called with each new world.
+func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, all wseen) {
+	keys := openWorldKeys(t)
+	run := func(seed int64) *world {
+		w := newWorld(seed, keys)
+		prepare(w)
+		if err := w.run(); err != nil {
+			t.Fatalf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %v", seed, err)
 		}
+		return w
+	}
+	n, first := setting("TRIVIUM_HISTORIES", usual), setting("TRIVIUM_SEED", 1)
+	for seed := first; seed < first+n; seed++ {
+		w := run(seed)
 		all.add(&w.seen)
-		if seed%50 == 0 { // check that the run is deterministic
-			again, err := runWorld(seed, keys, 1)
-			if err != nil || again.trace.Sum64() != w.trace.Sum64() {
-				t.Fatalf("seed %d is not deterministic: trace %x, then %x (%v)", seed, w.trace.Sum64(), again.trace.Sum64(), err)
-			}
+		if seed%50 != 0 {
+			continue
+		}
+		if again := run(seed); again.trace.Sum64() != w.trace.Sum64() {
+			t.Fatalf("seed %d is not deterministic: trace %x, then %x", seed, w.trace.Sum64(), again.trace.Sum64())
 		}
 	}
 	t.Logf("coverage: %+v", all)
-	if n >= 500 && !all.enough(int(n)) {
-		t.Errorf("coverage counters are below their minimums: %+v", all)
-	}
+	return int(n), all
 }
 
 // enough reports whether n histories reached the minimum coverage.
@@ -58,6 +64,8 @@ func (s *wseen) add(o *wseen) {
 		{&s.delivered, &o.delivered}, {&s.accepted, &o.accepted}, {&s.late, &o.late}, {&s.again, &o.again}, {&s.deadLettered, &o.deadLettered},
 		{&s.bound, &o.bound}, {&s.stored, &o.stored}, {&s.rebased, &o.rebased}, {&s.pulled, &o.pulled}, {&s.merges, &o.merges},
 		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs}, {&s.turns, &o.turns}, {&s.moves, &o.moves}, {&s.reclaimed, &o.reclaimed},
+		{&s.splits, &o.splits}, {&s.missed, &o.missed}, {&s.interrupted, &o.interrupted}, {&s.repeated, &o.repeated}, {&s.fenced, &o.fenced},
+		{&s.halves, &o.halves}, {&s.divided, &o.divided},
 	} {
 		*p.to += *p.from
 	}

@@ -16,10 +16,10 @@ type wheld struct {
 func (n *wlife) move() {
 	t := &n.w.truth
 	g := t.groups[n.w.rng.Intn(len(t.groups))]
-	if g.dying || g.qos2Requests || !n.serves() {
+	sh := n.g.shareGroup(g.id)
+	if sh == nil || g.dying || g.qos2Requests || !n.serves() {
 		return // the model cannot rewind dead letters or QoS 2 deliveries
 	}
-	sh := n.g.shareGroup(g.id)
 	to := make(map[int32]int64)
 	for _, p := range n.g.fsm.PartitionsOf(&sh.topic.Topic) {
 		to[p.Index] = n.w.rng.Int63n(p.Log.End() + 1)

@@ -14,21 +14,31 @@ type wconn struct {
 	w     *world
 	life  *wlife
 	count *int
+	// The client connects only to the leader of this data group, and of this partition. Either may be zero.
+	data *wdata
+	part PartitionID
 }
 
 func (c *wconn) at() *wlife { return c.life }
 
-// connect tries to connect to a node that considers itself the leader.
+// connect tries to connect to a replica that considers itself the leader.
 func (c *wconn) connect() bool {
-	if c.life != nil && (c.life.gone || !c.life.serves()) {
+	if c.life != nil && !c.accepts(c.life) {
 		c.leave() // a former leader disconnects its clients
 	}
-	for range 3 {
-		if n := c.w.nodes[c.w.rng.Intn(len(c.w.nodes))]; c.life == nil && n.serves() {
-			c.life, c.count = n.life, new(int)
+	for tries := 0; c.life == nil && tries < 3; tries++ {
+		n, first := c.w.nodes[c.w.rng.Intn(len(c.w.nodes))], c.w.rng.Intn(len(c.w.data))
+		for i := range c.w.data {
+			if l := n.replica(c.w.data[(first+i)%len(c.w.data)]); c.life == nil && c.accepts(l) {
+				c.life, c.count = l, new(int)
+			}
 		}
 	}
 	return c.life != nil
+}
+
+func (c *wconn) accepts(l *wlife) bool {
+	return l.serves() && (c.data == nil || c.data == l.data) && (c.part == 0 || l.view.has(c.part))
 }
 
 func (c *wconn) leave() { c.life = nil }
@@ -37,14 +47,18 @@ func (c *wconn) leave() { c.life = nil }
 type wplain struct{ wconn }
 
 func (p *wplain) act() {
+	t := &p.w.truth
+	p.part = t.someParts()[0]
 	if !p.connect() {
 		return
 	}
-	t := &p.w.truth
 	for n := 1 + p.w.rng.Intn(4); n > 0 && p.life != nil; n-- {
-		set := t.someParts()
+		set := p.life.view.among(t.someParts())
+		if len(set) == 0 {
+			set = []PartitionID{p.part}
+		}
 		s := t.newSent(set...)
-		a := t.try(s, p.life, p.count, nil)
+		a := t.try(s, set, p.life, p.count, nil)
 		r := prioritized(s.token)
 		r.Key = make([]byte, p.w.rng.Intn(60))
 		a.begin(p.life.g.Append(p.life.g.Targets(set...), r, a, 0))
@@ -96,20 +110,29 @@ func (p *wnamer) act() {
 	p.publish(s)
 }
 
+// publish sends s to one of the data groups that have its partitions.
 func (p *wnamer) publish(s *wsent) {
+	p.part = s.parts[p.w.rng.Intn(len(s.parts))]
+	if len(s.pending) > 0 {
+		p.part = s.pending[0]
+	}
+	if !p.connect() {
+		return
+	}
+	parts := p.life.view.among(s.parts)
 	if len(s.tries) > 0 {
 		p.w.seen.again++
 	}
-	var id kernel.DedupID
-	id[0], id[1], id[2] = byte(s.token), byte(s.token>>8), 1
-	a := p.w.truth.try(s, p.life, p.count, nil)
-	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), kernel.IdempotencyKey{ID: id}, a, 0))
+	a := p.w.truth.try(s, parts, p.life, p.count, nil)
+	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(parts...), numbered(s.token), kernel.IdempotencyKey{ID: dedupIDOf(s)}, a, 0))
 }
+
+func dedupIDOf(s *wsent) kernel.DedupID { return kernel.DedupID{byte(s.token), byte(s.token >> 8), 1} }
 
 // done retries unconfirmed messages and reports whether all are confirmed.
 func (p *wnamer) done() bool {
 	for _, s := range p.list {
-		if s.confirmed == 0 && p.connect() {
+		if s.confirmed == 0 {
 			p.publish(s)
 		}
 	}
@@ -164,7 +187,7 @@ func (p *wproducer) send(b *wbatch) {
 	raw.SetProducer(7, 0, b.sequence)
 	raw.Append(numbered(b.s.token))
 	conn := p.count
-	a := p.w.truth.try(b.s, p.life, conn, func(res kernel.Result) {
+	a := p.w.truth.try(b.s, b.s.parts, p.life, conn, func(res kernel.Result) {
 		i := slices.Index(p.open, b)
 		switch {
 		case i < 0 || conn != p.count:
@@ -214,7 +237,7 @@ func (p *wsession) act() {
 
 // sync connects, fences earlier connections and loads the packet IDs in use.
 func (p *wsession) sync() bool {
-	if p.life != nil && !p.life.serves() {
+	if p.life != nil && !p.accepts(p.life) {
 		p.leave()
 	}
 	if !p.connect() || p.synced == p.life {
@@ -280,7 +303,7 @@ func (p *wsession) use(n int) {
 	s := u.s
 	count := u.count
 	conn := p.wconn.count
-	a := p.w.truth.try(s, p.life, conn, func(res kernel.Result) {
+	a := p.w.truth.try(s, s.parts, p.life, conn, func(res kernel.Result) {
 		switch {
 		case res.Err == nil && u.count == count:
 			u.stored = true
@@ -312,10 +335,13 @@ type wdone func(kernel.Result)
 func (d *wdone) Completed(_ uint64, res kernel.Result) { (*d)(res) }
 func (d *wdone) Flush()                                {}
 
+// worldKeys is the number of keys in the KV state.
+const worldKeys = 4
+
 // wkeys is a client that writes KV state.
 type wkeys struct {
 	wconn
-	puts [4][]*wput
+	puts [worldKeys][]*wput
 }
 
 // wput is a write of a unique value. The value is stale if another confirmed write began
@@ -330,6 +356,11 @@ func (p *wkeys) act() {
 		return
 	}
 	k, t := p.w.rng.Intn(len(p.puts)), &p.w.truth
+	key := p.life.view.keys[k]
+	if key == nil {
+		p.leave()
+		return
+	}
 	x := &wput{began: t.event()}
 	p.puts[k] = append(p.puts[k], x)
 	done := wdone(func(res kernel.Result) {
@@ -343,7 +374,7 @@ func (p *wkeys) act() {
 		}
 	})
 	n := len(p.puts[k])
-	err := p.life.g.AppendWithKV(nil, nil, []kernel.KV{{Key: []byte{byte(k)}, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
+	err := p.life.g.AppendWithKV(nil, nil, []kernel.KV{{Key: key, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
 	if err != nil {
 		x.refused = true
 	}
@@ -352,7 +383,12 @@ func (p *wkeys) act() {
 // check compares a replica's KV state with the confirmed writes.
 func (p *wkeys) check(n *wlife) {
 	for k, puts := range p.puts {
-		value, err := n.g.Get([]byte{byte(k)})
+		key := n.data.owns().keys[k]
+		n.checkOnlyName(k, key)
+		if key == nil {
+			continue
+		}
+		value, err := n.g.Get(key)
 		if err != nil {
 			p.w.failf("get: %v", err)
 			return

@@ -6,7 +6,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
-	"github.com/trivium-mq/trivium/storage/kv"
 )
 
 // worldQoS2Reader is a QoS 2 consumer session that binds, accepts and completes deliveries.
@@ -55,7 +54,7 @@ func (p *worldQoS2Reader) leave() {
 
 // here connects if necessary and reports whether the session's state is loaded.
 func (p *worldQoS2Reader) here() bool {
-	if p.link != nil && (p.link.ended || !p.life.serves()) {
+	if p.link != nil && (p.link.ended || !p.accepts(p.life)) {
 		p.leave()
 	}
 	if !p.connect() {
@@ -257,15 +256,12 @@ func (l *wlink) Received(packetIDs []uint16, err error) {
 // TestBindQoS2FromStaleTerm checks that a bind committed in a later term is ignored,
 // since another consumer may hold the record. The caller gets CodeUnknown.
 func TestBindQoS2FromStaleTerm(t *testing.T) {
-	keys, err := kv.OpenMemory()
-	must(t, err)
-	defer keys.Close()
-	w := newWorld(1, keys)
+	w := newWorld(1, openWorldKeys(t))
 	if !w.setUp() {
 		t.Fatal(w.err)
 	}
 	w.last = true
-	l := w.leader()
+	l := w.leader(w.data[0])
 	g := w.truth.groups[len(w.truth.groups)-1]
 	part := w.truth.parts[len(w.truth.parts)-1]
 	l.g.prop.lead(l.raft.Term() - 1) // as if the proposer had missed a leader change
@@ -280,7 +276,7 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 		t.Errorf("stale bind = %v, want CodeUnknown", told)
 	}
 	for _, n := range w.nodes {
-		if qos2Requests := n.life.g.QoS2Deliveries(simReader); len(qos2Requests) > 0 {
+		if qos2Requests := n.replica(l.data).g.QoS2Deliveries(simReader); len(qos2Requests) > 0 {
 			t.Errorf("node %d: QoS 2 deliveries = %v, want none", n.i, qos2Requests)
 		}
 	}
@@ -289,15 +285,12 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 // TestQoS2CommandsDiscardedOnStepDown checks that pending QoS 2 commands are not carried
 // into the next term, where they would lack their settlements.
 func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
-	keys, err := kv.OpenMemory()
-	must(t, err)
-	defer keys.Close()
-	w := newWorld(1, keys)
+	w := newWorld(1, openWorldKeys(t))
 	if !w.setUp() {
 		t.Fatal(w.err)
 	}
 	w.last = true
-	l := w.leader()
+	l := w.leader(w.data[0])
 	s := l.g.shards[0]
 	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, simReader, 1, fsm.AppendQoS2Op(nil, fsm.OpAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
 	l.g.onUnlead()

@@ -3,22 +3,23 @@ package store
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
-	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/raftgroup/raftsim"
 )
 
-// runWorld runs the history for seed and returns it with the first violation.
-func runWorld(seed int64, keys *kv.Store, life uint32) (*world, error) {
-	w := newWorld(seed, keys)
-	w.keyID |= life << 31
+// run runs the history of a new world and returns the first violation.
+func (w *world) run() error {
 	if w.setUp() {
-		for range 400 + w.rng.Intn(800) + 10*w.absence {
+		for range 400 + w.rng.Intn(800) + 10*w.absence + actsPerSplit*w.splits.left {
 			w.act()
+			if w.splits.dir != nil { // splits leave the clients less time with a leader
+				w.actOnClient()
+			}
 			if w.over() {
 				break
 			}
@@ -27,20 +28,20 @@ func runWorld(seed int64, keys *kv.Store, life uint32) (*world, error) {
 	if !w.over() {
 		w.settleDown()
 	}
-	if w.net.Broken != "" {
-		w.failf("%s", w.net.Broken)
+	for _, d := range w.data {
+		if d.net.Broken != "" {
+			w.failf("data group %d: %s", d.id, d.net.Broken)
+		}
+		w.seen.elections += d.net.Elections
+		w.seen.truncations += d.net.Truncations
+		w.seen.transfers += d.net.Transfers
 	}
-	s := &w.seen
-	s.elections = w.net.Elections
-	s.truncations = w.net.Truncations
-	s.transfers = w.net.Transfers
-	if w.err != nil {
-		return w, fmt.Errorf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %w", seed, w.err)
-	}
-	return w, nil
+	return w.err
 }
 
-func (w *world) over() bool { return w.err != nil || w.net.Broken != "" }
+func (w *world) over() bool {
+	return w.err != nil || slices.ContainsFunc(w.data, func(d *wdata) bool { return d.net.Broken != "" })
+}
 
 // setUp starts the nodes and creates the topics, groups and clients.
 func (w *world) setUp() bool {
@@ -48,12 +49,13 @@ func (w *world) setUp() bool {
 	for _, n := range w.nodes {
 		n.start()
 	}
-	l := w.leader()
+	l := w.leader(w.data[0])
 	if l == nil || !w.make(l) {
 		return false
 	}
 	w.clients = append(w.clients, &wplain{wconn{w: w}}, &wplain{wconn{w: w}}, &wnamer{wconn: wconn{w: w}}, &wkeys{wconn: wconn{w: w}},
-		&wproducer{wconn: wconn{w: w}, first: true}, &wsession{wconn: wconn{w: w}}, &wsender{wconn: wconn{w: w}, base: 1})
+		&wproducer{wconn: wconn{w: w, part: w.truth.parts[0]}, first: true}, &wsession{wconn: wconn{w: w, part: w.truth.parts[1]}},
+		&wsender{wconn: wconn{w: w, data: w.data[0]}, order: new(int), base: 1})
 	for _, g := range w.truth.groups {
 		for range 1 + w.rng.Intn(2) {
 			w.subscribe(g, w.rng.Intn(8) == 0)
@@ -61,7 +63,7 @@ func (w *world) setUp() bool {
 	}
 	w.last = false
 	for _, n := range w.nodes {
-		n.life.arm()
+		n.process.arm()
 	}
 	return true
 }
@@ -94,13 +96,14 @@ func (w *world) make(l *wlife) bool {
 		return false
 	}
 	t.deadLetterPart = PartitionID(ids[0])
+	t.addUntracked(t.deadLetterPart, topicN(90), 0)
 	for i, st := range simTopics {
 		specs := make([]PartitionSpec, st.parts)
 		for k := range specs {
 			specs[k] = PartitionSpec{Index: int32(k), Retention: st.retention}
 		}
-		for _, id := range do(fsm.CreatePartitionsCommand(topicN(byte(i+1)), specs, 1)) {
-			t.addPart(PartitionID(id), topicN(byte(i+1)))
+		for index, id := range do(fsm.CreatePartitionsCommand(topicN(byte(i+1)), specs, 1)) {
+			t.addPart(PartitionID(id), topicN(byte(i+1)), int32(index))
 		}
 		for k := range st.groups {
 			spec := ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/", Group: fmt.Sprint(k), Topic: fmt.Sprint(i)},
@@ -122,27 +125,35 @@ func (w *world) make(l *wlife) bool {
 	if len(ids) == 0 || len(group) == 0 {
 		return false
 	}
-	t.addPart(PartitionID(ids[0]), topicN(91))
+	t.addPart(PartitionID(ids[0]), topicN(91), 0)
 	t.addGroup(ShareGroupID(group[0]), topicN(91), true, false)
 	t.byID[ShareGroupID(group[0])].qos2Requests = true
-	w.clients = append(w.clients, &worldQoS2Reader{wconn: wconn{w: w}, took: map[place]bool{}, g: t.byID[ShareGroupID(group[0])]})
+	w.clients = append(w.clients, &worldQoS2Reader{wconn: wconn{w: w, part: PartitionID(ids[0])}, took: map[place]bool{}, g: t.byID[ShareGroupID(group[0])]})
+	if w.splits.left > 0 {
+		specs := []PartitionSpec{{Retention: kernel.RetainDay}, {Index: 1, Retention: kernel.RetainDay}}
+		for index, id := range do(fsm.CreatePartitionsCommand(topicN(92), specs, 1)) {
+			t.addUntracked(PartitionID(id), topicN(92), int32(index))
+			w.clients = append(w.clients, &wtransactor{wconn: wconn{w: w, part: PartitionID(id)}, number: 1})
+		}
+		do(fsm.CreateShareGroupCommand(ShareGroupSpec{Address: kernel.QueueAddress("/", "stable"), Topic: topicN(92), FromStart: true}, 1))
+	}
 	return w.err == nil
 }
 
-// leader runs the cluster until a leader is ready.
-func (w *world) leader() *wlife {
+// leader runs the cluster until a data group's leader is ready.
+func (w *world) leader(d *wdata) *wlife {
 	for range 400 {
 		w.quiet()
 		for _, n := range w.nodes {
-			if n.serves() && n.life.raft.Leads() {
-				return n.life
+			if l := n.replica(d); l.serves() && l.raft.Leads() {
+				return l
 			}
 		}
 		if w.over() {
 			return nil
 		}
 	}
-	w.failf("no leader was elected")
+	w.failf("data group %d elected no leader", d.id)
 	return nil
 }
 
@@ -150,24 +161,29 @@ func (w *world) leader() *wlife {
 func (w *world) quiet() {
 	w.net.Advance(10 * time.Millisecond)
 	for _, n := range w.nodes {
-		w.calm(n)
+		if n.runs() {
+			n.process.openSplitOff()
+		}
+		for i := 0; n.runs() && i < len(n.process.lives); i++ {
+			n.process.lives[i].calm()
+		}
 	}
 }
 
-// calm runs a node until it is idle, without advancing time.
-func (w *world) calm(n *wnode) {
+// calm runs a replica until it is idle, without advancing time.
+func (n *wlife) calm() {
 	settled := 0
-	for busy := true; busy && n.alive() && n.life.raft.Awake() && !w.over(); {
+	for busy := true; busy && n.runs() && !n.w.over(); {
 		busy = false
 		for part := range wparts {
-			if n.alive() && n.life.step(part) {
+			if n.alive() && n.step(part) {
 				busy = true
 			}
 		}
-		if l := n.life; l != nil && !busy && l.delay && settled < 3 {
-			l.delay, busy = false, true
+		if !n.gone && !busy && n.delay && settled < 3 {
+			n.delay, busy = false, true
 			settled++
-			l.g.prop.settleTimeout()
+			n.g.prop.settleTimeout()
 		}
 	}
 }
@@ -175,16 +191,16 @@ func (w *world) calm(n *wnode) {
 // act performs one random action.
 func (w *world) act() {
 	n := w.nodes[w.rng.Intn(len(w.nodes))]
-	runs := n.alive() && n.life.raft.Awake()
+	if w.splits.dir != nil {
+		w.actOnSplits(n)
+	}
+	runs := n.runs()
 	k := w.rng.Intn(110)
 	switch {
 	case k < 18:
 		w.net.Advance(time.Duration(w.rng.Intn(15)) * time.Millisecond)
 	case k < 45:
-		c := w.clients[w.rng.Intn(len(w.clients))]
-		if l := c.at(); l == nil || l.left == nil && l.raft.Awake() {
-			c.act()
-		}
+		w.actOnClient()
 	case k < 46:
 		w.net.Advance(time.Duration(30+w.rng.Intn(300)) * time.Millisecond)
 		if w.rng.Intn(20) == 0 { // time out proposals with an unknown outcome
@@ -196,20 +212,41 @@ func (w *world) act() {
 			c.leave()
 		}
 	case k < 50:
-		w.disturb(n)
+		if w.splits.dir == nil || w.rng.Intn(2) == 0 { // splits bring faults of their own
+			w.disturb(n)
+		}
 	case !runs:
-		if n.life == nil && w.rng.Intn(w.absence) == 0 {
+		if n.process == nil && w.rng.Intn(w.absence) == 0 {
 			n.start()
 		}
+	default:
+		for _, l := range n.process.lives {
+			if n.alive() {
+				l.act(k)
+			}
+		}
+	}
+}
+
+func (w *world) actOnClient() {
+	c := w.clients[w.rng.Intn(len(w.clients))]
+	if l := c.at(); l == nil || l.left == nil && l.raft.Awake() {
+		c.act()
+	}
+}
+
+// act performs the action of a replica that k selects.
+func (n *wlife) act(k int) {
+	switch w := n.w; {
 	case k < 80:
-		n.life.step(w.rng.Intn(wparts))
+		n.step(w.rng.Intn(wparts))
 	case k < 90:
-		w.calm(n)
+		n.calm()
 	default:
 		if w.absence > 12 && w.rng.Intn(2) == 0 {
 			k = 95 + w.rng.Intn(3) // favour flushes, compactions and fetches
 		}
-		n.life.some(k)
+		n.some(k)
 	}
 }
 
@@ -254,7 +291,8 @@ func (n *wlife) turnOwner() {
 		}
 	}
 	g := turning[n.w.rng.Intn(len(turning))]
-	if n.serves() {
+	// The model has one flag for a share group, which two data groups would set independently.
+	if n.serves() && n.w.splits.dir == nil {
 		n.g.prop.command(fsm.SetOwnerCommand(g.id, n.w.rng.Intn(2) == 0), g.topic) //nolint:errcheck // fails without leadership
 	}
 }
@@ -262,15 +300,16 @@ func (n *wlife) turnOwner() {
 // disturb injects a random fault or heals the network.
 func (w *world) disturb(n *wnode) {
 	other := w.nodes[w.rng.Intn(len(w.nodes))]
+	d := w.data[w.rng.Intn(len(w.data))]
 	switch k := w.rng.Intn(20); {
 	case k < 3:
-		if n.life != nil {
+		if n.process != nil {
 			n.crash()
 		}
 	case k < 4:
 		w.seen.blackouts++
 		for _, n := range w.nodes {
-			if n.life != nil {
+			if n.process != nil {
 				n.crash()
 			}
 		}
@@ -285,18 +324,18 @@ func (w *world) disturb(n *wnode) {
 	case k < 15:
 		w.net.Heal()
 	case k < 18:
-		if n.life != nil && n.life.raft.Leads() {
-			n.life.raft.Transfer(other.i)
+		if l := n.replica(d); l != nil && l.raft.Leads() {
+			l.raft.Transfer(other.i)
 		}
 	default:
 		for _, o := range w.nodes { // prefer pausing a leader, which resumes unaware that it was replaced
-			if o.life != nil && o.life.raft.Leads() && w.rng.Intn(2) == 0 {
+			if l := o.replica(d); l != nil && l.raft.Leads() && w.rng.Intn(2) == 0 {
 				n = o
 			}
 		}
-		if n.life != nil {
+		if n.process != nil {
 			w.seen.sleeps++
-			n.life.raft.Sleep(time.Duration(w.rng.Intn(300)) * time.Millisecond)
+			n.process.sleep(time.Duration(w.rng.Intn(300)) * time.Millisecond)
 		}
 	}
 }

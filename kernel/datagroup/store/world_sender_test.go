@@ -11,15 +11,23 @@ import (
 const simSender = 9
 
 // wsender numbers its appends. After an error or a disconnect it asks the leader which were applied,
-// and sends the others again.
+// and sends the others again. Each data group has one.
 type wsender struct {
 	wconn
-	order  int // its address is the connection of all attempts, which keep their order
+	order  *int // the connection of all attempts, which keep their order
 	sender *Sender
 	recall <-chan fsm.CommandResult // of the barrier of Sender.Recall
-	queue  []*wsent                 // not confirmed; the first len(tries) have the numbers from base on
+	queue  []*wappend               // not confirmed; the first len(tries) have the numbers from base on
 	tries  []*attempt
 	base   uint64
+	splits int // of its data group that it knows
+}
+
+// wappend is a message for those of its partitions that one data group has.
+type wappend struct {
+	s      *wsent
+	parts  []PartitionID
+	stored bool
 }
 
 func (p *wsender) leave() {
@@ -36,20 +44,22 @@ func (p *wsender) act() {
 	if !p.connect() || !p.resume() {
 		return
 	}
-	for len(p.tries) > 0 && p.queue[0].confirmed != 0 {
+	for len(p.tries) > 0 && p.queue[0].stored {
 		p.queue, p.tries = p.queue[1:], p.tries[1:]
 		p.base++
 	}
 	p.sender.Forget(p.base)
 	for n := p.w.rng.Intn(4); n > 0 && !p.w.last && len(p.queue) < 12; n-- {
-		s := p.w.truth.newSent(p.w.truth.someParts()...)
-		s.numbered = true
-		p.queue = append(p.queue, s)
+		if parts := p.life.view.among(p.w.truth.someParts()); len(parts) > 0 {
+			s := p.w.truth.newSent(parts...)
+			s.numbered = true
+			p.queue = append(p.queue, &wappend{s: s, parts: parts})
+		}
 	}
 	for sender, g := p.sender, p.life.g; p.sender == sender && len(p.tries) < len(p.queue); {
-		s, number := p.queue[len(p.tries)], p.base+uint64(len(p.tries))
-		p.tries = append(p.tries, p.w.truth.try(s, p.life, &p.order, nil))
-		if err := g.Append(g.Targets(s.parts...), numbered(s.token), sender, number); err != nil {
+		a, number := p.queue[len(p.tries)], p.base+uint64(len(p.tries))
+		p.tries = append(p.tries, p.w.truth.try(a.s, a.parts, p.life, p.order, func(res kernel.Result) { a.stored = res.Err == nil }))
+		if err := g.Append(g.Targets(a.parts...), numbered(a.s.token), sender, number); err != nil {
 			p.leave()
 		}
 	}
@@ -89,9 +99,28 @@ func (p *wsender) resume() bool {
 			a.Completed(0, applied[i])
 		}
 	}
-	p.queue = slices.DeleteFunc(p.queue, func(s *wsent) bool { return s.confirmed != 0 })
+	p.queue = slices.DeleteFunc(p.queue, func(a *wappend) bool { return a.stored })
 	p.recall, p.tries, p.base = nil, nil, first
+	for ; p.splits < p.life.view.splits; p.splits++ {
+		p.divide(p.data.splits[p.splits].to)
+	}
 	return true
+}
+
+// divide passes the queued appends for the partitions that have left to a sender of the new group.
+// None is in doubt.
+func (p *wsender) divide(to *wdata) {
+	next := &wsender{wconn: wconn{w: p.w, data: to}, order: p.order, base: 1}
+	p.w.clients = append(p.w.clients, next)
+	leaving := to.owned[to.id]
+	p.queue = slices.DeleteFunc(p.queue, func(a *wappend) bool {
+		if parts := leaving.among(a.parts); len(parts) > 0 {
+			p.w.seen.divided++
+			next.queue = append(next.queue, &wappend{s: a.s, parts: parts})
+		}
+		a.parts = slices.DeleteFunc(slices.Clone(a.parts), leaving.has)
+		return len(a.parts) == 0
+	})
 }
 
 func (p *wsender) done() bool {
@@ -118,12 +147,12 @@ func (o *wsenderOutcomes) Completed(number uint64, res kernel.Result) {
 func (*wsenderOutcomes) Flush() {}
 
 // continues reports whether an entry has an effect, given its sender section.
-func (t *truth) continues(r *entry.Reader, term uint64) bool {
+func (d *wdata) continues(r *entry.Reader, term uint64) bool {
 	var a entry.Appends
 	entry.NewDecoder(r.Body).Appends(&a)
-	if r.Term != term || a.First != t.lastNumber+1 && (a.First <= t.lastNumber || a.Floor < a.First) {
+	if r.Term != term || a.First != d.lastNumber+1 && (a.First <= d.lastNumber || a.Floor < a.First) {
 		return false
 	}
-	t.lastNumber = a.Last
+	d.lastNumber = a.Last
 	return true
 }

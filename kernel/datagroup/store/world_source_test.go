@@ -31,16 +31,31 @@ func (n *wlife) TruncatePrefix(index uint64) error { return n.raft.TruncatePrefi
 type wmachine struct{ n *wlife }
 
 func (m wmachine) Apply(entries []raftgroup.Entry) {
-	for _, e := range entries {
-		m.n.w.truth.applied(m.n, e)
+	n := m.n
+	for i, e := range entries {
+		n.w.truth.applied(n, e)
+		if split := n.data.splitAt(e.Index); split != nil {
+			n.g.fsm.Apply(entries[:i])
+			n.applySplit(split, e)
+			m.Apply(entries[i+1:])
+			return
+		}
 	}
-	m.n.g.fsm.Apply(entries)
+	n.g.fsm.Apply(entries)
 }
 
 func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
-	m.n.w.seen.installs++
-	clear(m.n.known)
-	return m.n.g.fsm.Restore(meta, r)
+	n := m.n
+	n.w.seen.installs++
+	if n.data.origin != nil && n.raft.AppliedIndex() == 0 {
+		n.w.seen.missed++
+	}
+	clear(n.known)
+	err := n.g.fsm.Restore(meta, r)
+	if err == nil {
+		n.checkLoaded(meta.Index)
+	}
+	return err
 }
 
 // install installs a checkpoint received from a peer.
@@ -59,7 +74,7 @@ func (n *wlife) pull() {
 		return
 	}
 	for i, o := range n.w.nodes {
-		if i != n.i && o.life != nil && o.life.g.FullyReplicated() {
+		if peer := o.replica(n.data); i != n.i && peer != nil && peer.g.FullyReplicated() {
 			n.raft.Transfer(i)
 			return
 		}
@@ -77,11 +92,11 @@ func (n *wlife) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.
 		if o.i == n.i {
 			continue
 		}
-		if !o.alive() || !n.w.net.Connected(n.i, o.i) || !o.life.raft.Awake() {
+		if !o.runs() || !n.w.net.Connected(n.i, o.i) || o.replica(n.data) == nil {
 			all = false
 			continue
 		}
-		f, size, err := o.life.g.OpenSegment(id)
+		f, size, err := o.replica(n.data).g.OpenSegment(id)
 		if err != nil {
 			all = all && errors.Is(err, fs.ErrNotExist)
 			continue

@@ -7,6 +7,8 @@ import (
 	"hash"
 	"hash/fnv"
 	"math/rand"
+	"slices"
+	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,7 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// world is one deterministic cluster history: real Groups on simulated Raft, network,
+// world is one deterministic cluster history: real Replicas on simulated Raft, network,
 // disks and clocks, with clients that reconnect after failures.
 //
 // It excludes the broker, protocols and sessions. Leadership transfer by a replica with
@@ -30,10 +32,9 @@ import (
 type world struct {
 	rng     *rand.Rand
 	trace   hash.Hash64
-	keys    *kv.Store
-	keyID   uint32
-	net     *raftsim.SimNet
+	net     *raftsim.SimNet // of the first data group; the others share its time and links
 	nodes   []*wnode
+	data    []*wdata
 	last    bool // final phase: no more faults
 	jumps   bool // wall clocks are hours apart
 	absence int  // a stopped node restarts with probability 1/absence per turn
@@ -41,6 +42,7 @@ type world struct {
 	err     error
 
 	catalog []catalog.Op // catalog log; see hear
+	splits  wsplits
 	truth   truth
 	clients []client
 	seen    wseen
@@ -58,48 +60,82 @@ type wseen struct {
 	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers  int
 	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, bound, stored int
 	rebased, pulled, merges, checkpoints, pairs, turns, moves, reclaimed                       int
+	splits, missed, interrupted, repeated, fenced, halves, divided                             int
 }
 
-// wnode is a node with its disk; life is its process.
+// wnode is a node with its disk.
 type wnode struct {
-	w    *world
-	i    int
-	disk *vfstest.MemFS
-	life *wlife // nil while the node is down
+	w       *world
+	i       int
+	disk    *vfstest.MemFS
+	keys    *kv.Store
+	process *wprocess // nil while the node is down
 	// knew is the catalog as of a checkpoint.
 	knew *catalog.State
 }
 
-// wlife is one process of a node.
-type wlife struct {
+// wprocess is one process of a node.
+type wprocess struct {
 	*wnode
-	fault *vfstest.Fault
-	left  *vfstest.MemFS // crash image; set when power is lost
+	fault  *vfstest.Fault
+	fs     vfs.FS         // fault, perhaps with hard links
+	left   *vfstest.MemFS // crash image; set when power is lost
+	wal    *wal.WAL
+	lives  []*wlife // in the order of their opening
+	began  time.Duration
+	asleep time.Duration // it is paused until this time
+	rate   int64         // clock speed in thousandths
+	wall   time.Time
+	knows  *catalog.State // this node's current catalog
+	gone   bool
+}
+
+// wlife is a replica during one process of its node.
+type wlife struct {
+	*wprocess
+	data  *wdata
 	raft  *raftsim.SimNode
 	g     *Replica
 	store *checkpoint.Store
-	delay bool // the settlement timer is pending
-	began time.Duration
-	rate  int64 // clock speed in thousandths
-	wall  time.Time
+	delay bool                  // the settlement timer is pending
 	known map[PartitionID]int64 // next offset to observe
-	knows *catalog.State        // this node's current catalog
-	gone  bool
 	// offered is the leadership being transferred to a peer.
 	offered raftgroup.Leadership
+	// view is what the data group owned when this replica began to serve in viewTerm.
+	view      *wowned
+	viewTerm  uint64
+	splitting *wsplitting // may be nil
 }
 
-func newWorld(seed int64, keys *kv.Store) *world {
-	w := &world{rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), keys: keys, keyID: uint32(seed) << 10}
+// maxWorldNodes is the size of the largest simulated cluster.
+const maxWorldNodes = 5
+
+// openWorldKeys returns a KV store for each node. Histories share them, because they are slow to open.
+func openWorldKeys(t *testing.T) (stores []*kv.Store) {
+	t.Helper()
+	for range maxWorldNodes {
+		keys, err := kv.OpenMemory()
+		must(t, err)
+		t.Cleanup(func() { must(t, keys.Close()) })
+		stores = append(stores, keys)
+	}
+	return stores
+}
+
+func newWorld(seed int64, keys []*kv.Store) *world {
+	w := &world{rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a()}
 	ids := []string{"a", "b", "c", "d", "e"}[:3+2*(w.rng.Intn(6)/5)]
 	w.jumps = w.rng.Intn(8) == 0
 	w.absence = []int{12, 12, 12, 60}[w.rng.Intn(4)]
 	w.net = raftsim.NewSimNet(w.rng, ids...)
 	w.truth.init(w)
-	w.net.Seen = w.truth.committed
 	for i := range ids {
-		w.nodes = append(w.nodes, &wnode{w: w, i: i, disk: vfstest.NewMem(), knew: &catalog.State{}})
+		w.nodes = append(w.nodes, &wnode{w: w, i: i, disk: vfstest.NewMem(), keys: keys[i], knew: &catalog.State{}})
 	}
+	w.splits.lastID = uint32(seed)*maxWorldGroups + 1 // deleted keys of earlier histories would slow the stores down
+	first := w.addData(w.splits.lastID, w.net)
+	first.ready = true
+	first.owned[0] = &wowned{keys: [worldKeys][]byte{{0, 0}, {1, 0}, {2, 0}, {3, 0}}}
 	return w
 }
 
@@ -118,21 +154,24 @@ func (w *world) failf(format string, args ...any) {
 }
 
 // now returns the process's clock, which has its own drift and skew.
-func (n *wlife) now() time.Time {
+func (n *wprocess) now() time.Time {
 	return n.wall.Add((n.w.net.Now() - n.began) * time.Duration(n.rate) / 1000)
 }
 
 // start starts a node. Power may fail at any disk operation, including during startup.
 func (n *wnode) start() {
 	w := n.w
-	w.boots++
 	skew := int64(3 * time.Second)
 	if w.jumps {
 		skew = int64(5 * time.Hour)
 	}
-	l := &wlife{wnode: n, fault: vfstest.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), known: make(map[PartitionID]int64), knows: n.knew,
+	l := &wprocess{wnode: n, fault: vfstest.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), knows: n.knew,
 		wall: time.UnixMilli(1_700_000_000_000).Add(w.net.Now() + time.Duration(w.rng.Int63n(2*skew)-skew))}
-	n.life = l
+	l.fs = l.fault
+	if n.i%2 == 0 {
+		l.fs = linkingFS{l.fault, l}
+	}
+	n.process = l
 	if !w.last {
 		l.arm()
 	}
@@ -148,28 +187,60 @@ func (n *wnode) start() {
 }
 
 // arm schedules a power loss at a random disk operation in half of the calls.
-func (n *wlife) arm() {
+func (n *wprocess) arm() {
 	if n.w.rng.Intn(2) == 0 {
-		n.fault.Add(vfstest.Rule{After: n.w.rng.Intn(800), Err: errPower, Before: func(vfstest.Op, string) {
-			if n.left == nil {
-				n.w.seen.powers++
-				n.left = n.disk.CrashClone(n.w.rng)
-			}
-		}})
+		n.losePowerAfter(n.w.rng.Intn(800 * len(n.w.data)))
 	}
+}
+
+// losePowerAfter schedules a power loss after a number of disk operations.
+func (n *wprocess) losePowerAfter(operations int) {
+	n.fault.Add(vfstest.Rule{After: operations, Err: errPower, Before: func(vfstest.Op, string) {
+		if n.left == nil {
+			n.w.seen.powers++
+			n.left = n.disk.CrashClone(n.w.rng)
+		}
+	}})
+}
+
+// open opens the log and the replica of the first data group. The others follow; see openSplitOff.
+func (n *wprocess) open() (err error) {
+	n.wal, err = wal.Open(n.fs, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: n.w.rng, Now: n.now})
+	if err != nil {
+		return err
+	}
+	return n.openReplica(n.w.data[0])
+}
+
+func (n *wprocess) openReplica(d *wdata) error {
+	l := &wlife{wprocess: n, data: d, known: make(map[PartitionID]int64)}
+	if err := l.open(); err != nil {
+		return err
+	}
+	n.lives = append(n.lives, l)
+	return nil
+}
+
+// replica returns the node's open replica of a data group, or nil.
+func (n *wnode) replica(d *wdata) *wlife {
+	if n.process == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(n.process.lives, func(l *wlife) bool { return l.data == d }); i >= 0 {
+		return n.process.lives[i]
+	}
+	return nil
 }
 
 func (n *wlife) open() error {
 	w := n.w
-	log, err := wal.Open(n.fault, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: w.rng, Now: n.now})
-	if err != nil {
-		return err
-	}
+	w.boots++
+	log := n.wal.Group(n.data.id)
 	cfg := Config{
-		ID: w.keyID + uint32(n.i), FS: n.fault, Dir: "p1", WAL: log.Group(1), KV: w.keys, Boot: w.boots,
+		ID: n.data.id, FS: n.fs, Dir: n.data.dir, WAL: log, KV: n.keys, Boot: w.boots, CreateReplica: n.createReplica,
 		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters, AwaitClaims: true,
 	}
-	cfg.Raft.NodeID, cfg.Raft.Source = fmt.Sprint(n.i), n
+	cfg.Raft.NodeID, cfg.Raft.Source = w.net.Servers()[n.i].ID, n
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("no transport in the simulation") }
 	g, store, meta, err := openState(cfg)
 	if err != nil {
@@ -181,8 +252,8 @@ func (n *wlife) open() error {
 	g.kv.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.fsm.Fail = n.failed, n.failed
-	n.raft, err = w.net.Start(n.i, raftsim.SimConfig{
-		Log: log.Group(1), Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
+	n.raft, err = n.data.net.Start(n.i, raftsim.SimConfig{
+		Log: log, Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
 		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,
 	})
 	if err != nil {
@@ -196,6 +267,7 @@ func (n *wlife) open() error {
 	}
 	g.prop.log, g.snapshots.Raft = n, n
 	g.fetcher.SetInstall(n.install)
+	n.checkLoaded(meta.Index)
 	return nil
 }
 
@@ -211,9 +283,12 @@ func (n *wlife) failed(err error) {
 func (n *wlife) turned(l raftgroup.Leadership) {
 	n.offered = raftgroup.Leadership{}
 	n.w.note(n.i, int(l.Term))
+	if l.Leader && n.data.origin != nil && l.Term <= n.data.origin.term {
+		n.w.failf("data group %d has a leader in term %d, but was split off in term %d", n.data.id, l.Term, n.data.origin.term)
+	}
 	if l.Leader && !n.g.FullyReplicated() {
 		for i, o := range n.w.nodes {
-			if o.life != nil && o.life.g.FullyReplicated() && i != n.i && n.w.rng.Intn(2) == 0 {
+			if peer := o.replica(n.data); peer != nil && peer.g.FullyReplicated() && i != n.i && n.w.rng.Intn(2) == 0 {
 				n.raft.Transfer(i)
 				n.offered = l
 				return
@@ -237,26 +312,26 @@ func (n *wlife) keep() {
 
 // crash cuts the node's power.
 func (n *wnode) crash() {
-	l := n.life
+	p := n.process
 	n.w.seen.crashes++
-	if l.g != nil {
+	for _, l := range p.lives {
 		n.w.count(l)
+		l.data.terms[n.i] = l.raft.Term()
 	}
-	n.w.net.Drop(n.i)
-	n.life, l.gone = nil, true
-	if l.left == nil {
-		l.left = n.disk.CrashClone(n.w.rng)
+	for _, d := range n.w.data {
+		d.net.Drop(n.i)
 	}
-	n.disk = l.left
+	n.process, p.gone = nil, true
+	if p.left == nil {
+		p.left = n.disk.CrashClone(n.w.rng)
+	}
+	n.disk = p.left
 	for _, c := range n.w.clients {
-		if c.at() == l {
+		if l := c.at(); l != nil && l.wprocess == p {
 			c.leave()
 		}
 	}
 	n.w.note(-1, n.i)
-	if n.w.rng.Intn(2) == 0 {
-		n.w.keyID += 8 // start with an empty KV store instead of one that may be ahead of the log
-	}
 }
 
 func (w *world) count(l *wlife) {
@@ -268,15 +343,26 @@ func (w *world) count(l *wlife) {
 
 // alive reports whether the node is running, after crashing it if it has lost power.
 func (n *wnode) alive() bool {
-	if n.life != nil && n.life.left != nil {
+	if n.process != nil && n.process.left != nil {
 		n.crash()
 	}
-	return n.life != nil
+	return n.process != nil
 }
 
-// serves reports whether the node is ready as leader.
-func (n *wnode) serves() bool {
-	return n.life != nil && n.life.left == nil && n.life.g.Ready() == nil
+// runs reports whether the node is alive and not paused.
+func (n *wnode) runs() bool { return n.alive() && n.w.net.Now() >= n.process.asleep }
+
+// sleep pauses the process.
+func (n *wprocess) sleep(d time.Duration) {
+	n.asleep = n.w.net.Now() + d
+	for _, l := range n.lives {
+		l.raft.Sleep(d)
+	}
+}
+
+// serves reports whether the replica is ready as leader. It may be called on nil.
+func (n *wlife) serves() bool {
+	return n != nil && !n.gone && n.left == nil && n.g.Ready() == nil && n.finishSplit()
 }
 
 // step runs one component of the process and reports whether it had work.
@@ -299,13 +385,15 @@ func (n *wlife) step(part int) (busy bool) {
 	case 4:
 		n.flush()
 		return false
+	case 5:
+		return n.splitting != nil && n.stepSplit()
 	default:
 		return n.g.shards[part%len(n.g.shards)].step()
 	}
 }
 
 // wparts is the number of components for step. The last ones are shards.
-const wparts = 8
+const wparts = 9
 
 func (n *wlife) flush() {
 	_, err := n.g.snapshots.Step()

@@ -20,14 +20,12 @@ import (
 // Each event is checked against it immediately.
 type truth struct {
 	w              *world
-	events         int               // logical clock
-	entries        map[uint64]uint64 // hashes of committed entries by index
-	lastNumber     uint64            // of the applied appends of wsender
-	tokens         map[uint64]bool   // committed records
-	tombed         map[uint64]bool   // records with a committed dead letter
-	sent           []*wsent          // by token
-	content        map[place]uint64  // token at an offset
-	parts          []PartitionID
+	events         int              // logical clock
+	tokens         map[uint64]bool  // committed records
+	sent           []*wsent         // by token
+	content        map[place]uint64 // token at an offset
+	parts          []PartitionID    // those whose records the model tracks
+	indexes        map[PartitionID]int32
 	topics         map[PartitionID]kernel.TopicID
 	starts         map[PartitionID]int64 // committed start offsets
 	deadLetterPart PartitionID
@@ -39,6 +37,7 @@ type truth struct {
 type wsent struct {
 	token     uint64
 	parts     []PartitionID
+	pending   []PartitionID // those that have not confirmed it
 	tries     []*attempt
 	numbered  bool // all its attempts keep their order
 	began     int  // logical time of the first attempt
@@ -49,6 +48,7 @@ type wsent struct {
 type attempt struct {
 	t        *truth
 	s        *wsent
+	parts    []PartitionID // those of s in one data group
 	boot     uint64
 	conn     *int // identifies the connection
 	answered bool
@@ -83,18 +83,30 @@ type wordlet struct {
 
 func (t *truth) init(w *world) {
 	t.w = w
-	t.entries = map[uint64]uint64{}
+	t.indexes = map[PartitionID]int32{}
 	t.tokens = map[uint64]bool{}
-	t.tombed = map[uint64]bool{}
 	t.content = map[place]uint64{}
 	t.byID = map[ShareGroupID]*wgroup{}
 	t.topics = map[PartitionID]kernel.TopicID{}
 	t.starts = map[PartitionID]int64{}
 }
 
-func (t *truth) addPart(id PartitionID, topic kernel.TopicID) {
+func (t *truth) addPart(id PartitionID, topic kernel.TopicID, index int32) {
 	t.parts = append(t.parts, id)
+	t.addUntracked(id, topic, index)
+}
+
+// addUntracked adds a partition whose records the model does not track.
+func (t *truth) addUntracked(id PartitionID, topic kernel.TopicID, index int32) {
 	t.topics[id] = topic
+	t.indexes[id] = index
+	owned := t.w.data[0].owns()
+	owned.parts = append(owned.parts, id)
+}
+
+// partsOf returns the tracked partitions of a topic.
+func (t *truth) partsOf(topic kernel.TopicID) []PartitionID {
+	return slices.DeleteFunc(slices.Clone(t.parts), func(id PartitionID) bool { return t.topics[id] != topic })
 }
 
 func (t *truth) addGroup(id ShareGroupID, topic kernel.TopicID, owner, dying bool) {
@@ -117,43 +129,51 @@ func entryHash(term uint64, data []byte) uint64 {
 
 // applied checks that a replica applies the committed entry.
 func (t *truth) applied(n *wlife, e raftgroup.Entry) {
-	if h, ok := t.entries[e.Index]; !ok || h != entryHash(e.Term, e.Data) {
+	if h, ok := n.data.entries[e.Index]; !ok || h != entryHash(e.Term, e.Data) {
 		t.w.failf("node %d: applied entry %d does not match the committed log (index committed: %v)", n.i, e.Index, ok)
 	}
 }
 
 // committed records an entry that a quorum has stored.
-func (t *truth) committed(l *raft.Log) {
+func (t *truth) committed(d *wdata, l *raft.Log) {
+	d.committed = l.Index
 	if l.Type != raft.LogCommand {
 		return
 	}
 	t.w.note(int(l.Index), int(l.Term))
-	t.entries[l.Index] = entryHash(l.Term, l.Data)
+	d.entries[l.Index] = entryHash(l.Term, l.Data)
 	var r entry.Reader
 	if err := r.Reset(l.Data); err != nil {
 		t.w.failf("entry %d: %v", l.Index, err)
 		return
 	}
+	if split := d.lastSplit; split != nil && r.Term <= split.term {
+		t.w.seen.fenced++
+		return // its leader did not know the split
+	}
 	for r.Next() {
 		switch r.Kind {
 		case entry.SectionSender:
-			if !t.continues(&r, l.Term) {
+			if !d.continues(&r, l.Term) {
 				return
 			}
 		case entry.SectionBatch:
-			t.batch(&r)
+			t.batch(d, &r)
 		case entry.SectionSettlement:
 			if r.Term != l.Term {
 				t.w.seen.late++
 				continue
 			}
-			t.settlement(r.Group, r.Partition, r.Body, l)
+			t.settlement(d, r.Group, r.Partition, r.Body, l)
 		case entry.SectionTrim:
 			if r.Term == l.Term {
 				t.trim(r.Partition, r.Start)
 			}
 		case entry.SectionCommand:
 			t.command(r.Body)
+			if id := fsm.SplitGroup(l.Data); id != 0 && r.Term == l.Term {
+				t.w.splitCommitted(d, id, l)
+			}
 		}
 	}
 	if r.Err() != nil {
@@ -161,7 +181,7 @@ func (t *truth) committed(l *raft.Log) {
 	}
 }
 
-func (t *truth) batch(r *entry.Reader) {
+func (t *truth) batch(d *wdata, r *entry.Reader) {
 	var it record.Iter
 	if err := it.Reset(r.Body, nil); err != nil {
 		t.w.failf("batch: %v", err)
@@ -170,7 +190,7 @@ func (t *truth) batch(r *entry.Reader) {
 	for it.Next() {
 		token := numberOf(it.View())
 		if slices.Contains(r.Targets, t.deadLetterPart) {
-			t.tombed[token] = true
+			d.tombed[token] = true
 			continue
 		}
 		if token >= uint64(len(t.sent)) {
@@ -184,7 +204,7 @@ func (t *truth) batch(r *entry.Reader) {
 	}
 }
 
-func (t *truth) settlement(group ShareGroupID, part PartitionID, body []byte, l *raft.Log) {
+func (t *truth) settlement(d *wdata, group ShareGroupID, part PartitionID, body []byte, l *raft.Log) {
 	g := t.byID[group]
 	if g == nil {
 		return
@@ -203,13 +223,13 @@ func (t *truth) settlement(group ShareGroupID, part PartitionID, body []byte, l 
 	}
 	for _, span := range s.Accepted {
 		for o := span.First; o <= span.Last; o++ {
-			t.settle(g, place{part, o}, kernel.Accept, l)
+			t.settle(d, g, place{part, o}, kernel.Accept, l)
 		}
 	}
 	for _, span := range s.Archived {
 		for o := span.First; o <= span.Last; o++ {
 			if g.settled[place{part, o}] == 0 {
-				t.settle(g, place{part, o}, kernel.Reject, l)
+				t.settle(d, g, place{part, o}, kernel.Reject, l)
 			}
 		}
 	}
@@ -242,7 +262,7 @@ func (t *truth) command(body []byte) {
 
 // settle records a settlement and checks that the record's last consumer, a purge, a
 // trim or a committed dead letter justifies it.
-func (t *truth) settle(g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
+func (t *truth) settle(d *wdata, g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
 	said := slices.Contains(g.said[at], wordlet{l.Term, g.epochs[at.part], o})
 	switch {
 	case g.settled[at] != 0:
@@ -252,7 +272,7 @@ func (t *truth) settle(g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
 	case o == kernel.Accept && !said:
 		t.w.failf("group %d, partition %d: offset %d is accepted but no consumer acked it in term %d", g.id, at.part, at.offset, l.Term)
 	case o == kernel.Reject && g.dying:
-		if token, ok := t.content[at]; !ok || !t.tombed[token] {
+		if token, ok := t.content[at]; !ok || !d.tombed[token] {
 			t.w.failf("group %d: offset %d (record %d) is archived and has no dead letter", g.id, at.offset, token)
 		}
 	case o == kernel.Reject && !said && !g.purged[l.Term] && at.offset >= t.starts[at.part]:
@@ -291,14 +311,14 @@ func (t *truth) is(at place, token uint64) {
 }
 
 func (t *truth) newSent(parts ...PartitionID) *wsent {
-	s := &wsent{token: uint64(len(t.sent)), parts: parts, began: t.event()}
+	s := &wsent{token: uint64(len(t.sent)), parts: parts, pending: slices.Clone(parts), began: t.event()}
 	t.sent = append(t.sent, s)
 	return s
 }
 
-// try returns the completion for a new attempt to publish s on n.
-func (t *truth) try(s *wsent, n *wlife, conn *int, then func(kernel.Result)) *attempt {
-	a := &attempt{t: t, s: s, boot: n.g.prop.boot, conn: conn, then: then}
+// try returns the completion for a new attempt to publish s to some of its partitions on n.
+func (t *truth) try(s *wsent, parts []PartitionID, n *wlife, conn *int, then func(kernel.Result)) *attempt {
+	a := &attempt{t: t, s: s, parts: parts, boot: n.g.prop.boot, conn: conn, then: then}
 	s.tries = append(s.tries, a)
 	return a
 }
@@ -314,12 +334,15 @@ func (a *attempt) Completed(_ uint64, res kernel.Result) {
 	switch code := kernel.CodeOf(res.Err); {
 	case res.Err == nil:
 		w.seen.confirmed++
-		a.t.confirm(a.s)
+		a.s.pending = slices.DeleteFunc(a.s.pending, func(id PartitionID) bool { return slices.Contains(a.parts, id) })
+		if len(a.s.pending) == 0 {
+			a.t.confirm(a.s)
+		}
 		if !a.t.tokens[a.s.token] {
 			w.failf("record %d is confirmed and not committed", a.s.token)
 		}
 		if res.Offset >= 0 {
-			a.t.is(place{a.s.parts[0], res.Offset}, a.s.token)
+			a.t.is(place{a.parts[0], res.Offset}, a.s.token)
 		}
 	case code == kernel.CodeUnknown:
 		w.seen.unknown++

@@ -32,6 +32,9 @@ type SimNet struct {
 	queue []simMessage
 	count uint64 // messages sent; breaks ties in delivery order
 
+	splitOff bool      // the group has no first entry; it starts from a checkpoint
+	splits   []*SimNet // the groups that were split off
+
 	// Seen, if set, is called once for each committed entry.
 	Seen      func(*raft.Log)
 	committed uint64
@@ -69,6 +72,17 @@ func NewSimNet(rng *rand.Rand, ids ...string) *SimNet {
 	return n
 }
 
+// Split returns the network of a group that is split off at a log index. It has the links of n, and
+// its time passes with that of n. A node that starts without a checkpoint waits for a leader's.
+func (n *SimNet) Split(index uint64) *SimNet {
+	s := &SimNet{
+		rng: n.rng, ids: n.ids, nodes: make([]*SimNode, len(n.ids)), now: n.now, links: n.links,
+		splitOff: true, committed: index, leaders: make(map[uint64]int),
+	}
+	n.splits = append(n.splits, s)
+	return s
+}
+
 // Now returns the simulated time.
 func (n *SimNet) Now() time.Duration { return n.now }
 
@@ -93,17 +107,24 @@ func (n *SimNet) Drop(i int) { n.nodes[i] = nil }
 // Advance advances the simulated time, delivering messages and firing timers.
 func (n *SimNet) Advance(d time.Duration) {
 	for end := n.now + d; n.now < end; {
-		n.now = min(end, n.now+simQuantum)
-		for len(n.queue) > 0 && n.queue[0].due <= n.now {
-			m := n.queue[0]
-			n.queue = n.queue[1:]
-			n.deliver(m)
+		n.advanceTo(min(end, n.now+simQuantum))
+	}
+}
+
+func (n *SimNet) advanceTo(now time.Duration) {
+	n.now = now
+	for len(n.queue) > 0 && n.queue[0].due <= n.now {
+		m := n.queue[0]
+		n.queue = n.queue[1:]
+		n.deliver(m)
+	}
+	for _, node := range n.nodes {
+		if node != nil && node.awake() {
+			node.tick()
 		}
-		for _, node := range n.nodes {
-			if node != nil && node.awake() {
-				node.tick()
-			}
-		}
+	}
+	for _, s := range n.splits {
+		s.advanceTo(now)
 	}
 }
 
@@ -169,7 +190,8 @@ func (n *SimNet) configuration() []byte {
 	return raft.EncodeConfiguration(c)
 }
 
-func (n *SimNet) servers() (list []raftgroup.Server) {
+// Servers returns the members of the group.
+func (n *SimNet) Servers() (list []raftgroup.Server) {
 	for _, id := range n.ids {
 		list = append(list, raftgroup.Server{ID: id, Address: id})
 	}

@@ -30,10 +30,11 @@ type SimConfig struct {
 // SimNode is one replica in a SimNet. It offers the methods of raftgroup.Group that a
 // state machine needs. Step and Call each perform one unit of a Group's background work.
 type SimNode struct {
-	net    *SimNet
-	self   int
-	cfg    SimConfig
-	asleep time.Duration // the node is paused until this time
+	net     *SimNet
+	self    int
+	cfg     SimConfig
+	asleep  time.Duration // the node is paused until this time
+	stalled time.Duration // Watch is not called until this time
 	// Err is the disk error that has stopped the node.
 	Err error
 
@@ -95,10 +96,13 @@ func (n *SimNet) Start(i int, cfg SimConfig) (*SimNode, error) {
 	s := &SimNode{net: n, self: i, cfg: cfg, voted: -1, leader: -1, transfer: -1, peers: make([]simPeer, len(n.ids)), base: cfg.Restored,
 		commit: cfg.Restored.Index, applied: cfg.Restored.Index}
 	s.lease = raftgroup.NewLease(&raftgroup.Config{Mono: cfg.Mono, NodeID: n.ids[i], Timing: raftgroup.Timing{Lease: SimLease}, OnLease: cfg.OnLease})
-	if err := errors.Join(raftgroup.ReconcileLog(cfg.Log, cfg.Restored), raftgroup.BootstrapLog(cfg.Log, cfg.Restored, n.servers())); err != nil {
+	err := raftgroup.ReconcileLog(cfg.Log, cfg.Restored)
+	if err == nil && !n.splitOff {
+		err = raftgroup.BootstrapLog(cfg.Log, cfg.Restored, n.Servers())
+	}
+	if err != nil {
 		return nil, err
 	}
-	var err error
 	if s.term, err = cfg.Log.GetUint64([]byte(raftgroup.KeyCurrentTerm)); err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return nil, err
 	}
@@ -126,6 +130,12 @@ func (n *SimNode) awake() bool { return n.net.now >= n.asleep }
 
 // Sleep pauses the node's process while its clock keeps running.
 func (n *SimNode) Sleep(d time.Duration) { n.asleep = n.net.now + d }
+
+// Stall delays the calls of Watch, as if their goroutine did not get to run.
+func (n *SimNode) Stall(d time.Duration) { n.stalled = n.net.now + d }
+
+// Stalled reports whether a Stall is in effect.
+func (n *SimNode) Stalled() bool { return n.net.now < n.stalled }
 
 // Awake reports whether the node is not paused.
 func (n *SimNode) Awake() bool { return n.awake() }
@@ -200,7 +210,7 @@ func (n *SimNode) tick() {
 	switch {
 	case n.Err != nil:
 	case n.state != simLeader:
-		if now-n.contact > n.electionTimeout {
+		if now-n.contact > n.electionTimeout && n.LastIndex() > 0 { // an empty replica knows no members
 			n.stand(false)
 		}
 	default:
@@ -297,6 +307,13 @@ func (n *SimNode) Transfer(to int) {
 	n.replicate(to)
 }
 
+// Campaign corresponds to Group.Campaign for a leader.
+func (n *SimNode) Campaign(term uint64) {
+	if n.Leads() && n.term == term {
+		n.stand(true)
+	}
+}
+
 // Transferring reports whether a leadership transfer is in progress.
 func (n *SimNode) Transferring() bool { return n.transfer >= 0 }
 
@@ -324,7 +341,7 @@ func (n *SimNode) Call() bool {
 
 // tell corresponds to Group.supervise.
 func (n *SimNode) tell() bool {
-	if len(n.news) == 0 {
+	if len(n.news) == 0 || n.Stalled() {
 		return false
 	}
 	news := n.news[0]

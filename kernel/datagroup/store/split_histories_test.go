@@ -1,0 +1,26 @@
+package store_test
+
+import (
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/node/datadir"
+)
+
+// TestSplitHistories is TestClusterHistories with up to three splits in each history.
+func TestSplitHistories(t *testing.T) {
+	store.RunSplitHistories(t, store.DataDir{CreateGroup: datadir.CreateGroup, FinishDrop: datadir.FinishDrop, GroupDir: datadir.GroupDir})
+}
+
+// TestSplitHistoriesCatch checks that the histories detect each mutant within 500 seeds.
+func TestSplitHistoriesCatch(t *testing.T) {
+	slow.Skip(t)
+	mutants.Check(t, mutants.Run{
+		Test:    "TestSplitHistories",
+		Env:     []string{"TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1"},
+		Finding: `--- FAIL: TestSplitHistories.*\n.*TRIVIUM_SEED.*`,
+	}, "split-no-fence", "split-early-drop", "split-early-key-drop", "split-resets-term", "split-replaces-replica", "split-keeps-partial-replica",
+		"split-keeps-senders", "split-omits-segments")
+}

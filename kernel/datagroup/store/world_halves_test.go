@@ -1,0 +1,207 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// RunSplitHistories is TestSplitHistories.
+func RunSplitHistories(t *testing.T, dir DataDir) {
+	usual := int64(100)
+	if testing.Short() {
+		usual = 20
+	}
+	n, all := runHistories(t, usual, func(w *world) {
+		w.splits.dir = &dir
+		w.splits.left = 1 + w.rng.Intn(maxWorldSplits)
+	})
+	enough := all.splits > n && all.halves > 5*n && all.missed > n/5 && all.interrupted > n/2 && all.repeated > n/10 && all.fenced > 0 && all.divided > n/2
+	if n >= 100 && !enough {
+		t.Errorf("coverage counters are below their minimums: %+v", all)
+	}
+}
+
+// wstate describes the replicated state of a replica at one log index.
+type wstate map[wfact]string
+
+// wfact names a part of a wstate.
+type wfact struct {
+	part PartitionID // 0 for what belongs to no partition
+	what string
+}
+
+const (
+	factRecords = "records"
+	factSender  = "numbered appends"
+)
+
+func factKey(k int) wfact { return wfact{what: fmt.Sprint("key ", k)} }
+
+// applySplit applies the entry of a split, and compares the state after it with that before.
+func (n *wlife) applySplit(s *wsplit, e raftgroup.Entry) {
+	if s.whole == nil {
+		before := s.staying.keys
+		for _, selector := range s.Keys {
+			before[selector.Prefix[0]] = selector.Prefix
+		}
+		s.whole = n.describe(before)
+	}
+	n.g.fsm.Apply([]raftgroup.Entry{e})
+	n.checkLoaded(e.Index)
+}
+
+// checkLoaded compares the replica's state with its half of the whole, if index is that of a split. It
+// skips some calls, because it makes the shards and the completer catch up.
+func (n *wlife) checkLoaded(index uint64) {
+	s := n.data.splitAt(index)
+	if origin := n.data.origin; origin != nil && origin.index == index {
+		s = origin
+	}
+	if s == nil || s.whole == nil || n.w.rng.Intn(4) == 0 {
+		return
+	}
+	var keys [worldKeys][]byte // those of the source may be ahead of its log
+	if s == n.data.origin {
+		keys = s.leaving.keys
+	}
+	got := n.describe(keys)
+	if got == nil {
+		return
+	}
+	n.w.seen.halves++
+	owned := n.data.owned[s.Group]
+	want := maps.Clone(s.whole)
+	maps.DeleteFunc(want, func(f wfact, _ string) bool { return f.part != 0 && !owned.has(f.part) })
+	for k := range keys {
+		if keys[k] == nil {
+			delete(want, factKey(k))
+		}
+	}
+	if s == n.data.origin {
+		want[wfact{what: factSender}] = fmt.Sprint([]kernel.Result(nil))
+	}
+	for _, f := range slices.Concat(slices.Collect(maps.Keys(got)), slices.Collect(maps.Keys(want))) {
+		if unreadable := f.what == factRecords && (got[f] == "" || want[f] == ""); got[f] != want[f] && !unreadable {
+			n.w.failf("data group %d, node %d, partition %d: %s after the split = %q, want %q", n.data.id, n.i, f.part, f.what, got[f], want[f])
+		}
+	}
+}
+
+// describe returns the replica's state with the given keys, or nil if the node has lost power.
+func (n *wlife) describe(keys [worldKeys][]byte) wstate {
+	g := n.g
+	for _, s := range g.shards {
+		s.call(func() {})
+	}
+	_ = g.out.Run(func() error { return nil }) // fails only after Close
+	state := wstate{
+		{what: "inbound packet IDs"}: fmt.Sprint(g.fsm.PacketIDs(simPublisher)),
+		{what: factSender}:           fmt.Sprint(g.fsm.SenderOutcomes(simSender, 1, 1<<20)),
+	}
+	for k, key := range keys {
+		if key != nil {
+			value, err := g.Get(key)
+			state[factKey(k)] = fmt.Sprint(value, err)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(n.w.truth.topics)) {
+		if p := g.partition(id); p != nil {
+			n.describePartition(state, p)
+		}
+	}
+	if n.left != nil {
+		return nil
+	}
+	return state
+}
+
+func (n *wlife) describePartition(state wstate, p *partition) {
+	g := n.g
+	add := func(what string, values ...any) { state[wfact{p.ID, what}] += fmt.Sprintf("%+v", values) }
+	stable, outcomes := p.Stable()
+	add("offsets", p.Index, p.Log.Start(), stable, p.Log.End(), p.trim.retention)
+	for at := p.Log.Start(); at < p.Log.End(); at++ {
+		if outcomes != nil && outcomes.IsAborted(at) {
+			add("aborted offsets", at)
+		}
+		if !g.FullyReplicated() {
+			continue
+		}
+		batch, err := p.Log.Read(at, 1, nil)
+		add(factRecords, entryHash(0, batch), err)
+	}
+	for _, producer := range g.Producers([]PartitionID{p.ID})[0] {
+		add("producers", producer.ProducerInfo)
+		if open := producer.Transaction; open != nil {
+			add("open transactions", *open)
+		}
+	}
+	for _, s := range n.w.truth.sent {
+		if len(g.fsm.MissingTargets([]PartitionID{p.ID}, dedupIDOf(s), 0)) == 0 {
+			add("deduplication IDs", s.token)
+		}
+	}
+	for _, info := range g.fsm.ShareGroupsOf(p.topic.ID) {
+		sh := g.shareGroup(info.ID)
+		add("share groups", info.ID, info.Spec.Address, info.Spec.Owner, info.Spec.Limits != nil, info.LimitsRevision, info.Revision, info.Marks)
+		add("windows", sh.window(p.Index).AppendTo(nil))
+		for _, d := range g.QoS2Deliveries(simReader) {
+			if d.Group == info.Spec.Address {
+				add("QoS 2 deliveries", d)
+			}
+		}
+	}
+}
+
+// checkOnlyName checks that the replica has key k under no other name than the given one, which may be nil.
+func (n *wlife) checkOnlyName(k int, name []byte) {
+	for id := range maxWorldGroups {
+		other := []byte{byte(k), byte(id)}
+		if value, err := n.g.Get(other); !bytes.Equal(other, name) && (value != nil || err != nil) {
+			n.w.failf("data group %d, node %d: key %v = %v, %v; want none", n.data.id, n.i, other, value, err)
+		}
+	}
+}
+
+// wtransactor writes transactions to one partition, for splits to carry over. It continues from the
+// leader's state, and ignores the outcomes.
+type wtransactor struct {
+	wconn
+	number uint64
+}
+
+const (
+	simTransactor = 8
+	// untracked is the token of records that the model does not know.
+	untracked = 1 << 30
+)
+
+func (p *wtransactor) act() {
+	if !p.connect() {
+		return
+	}
+	g := p.life.g
+	var sequence int32
+	for _, producer := range g.Producers([]PartitionID{p.part})[0] {
+		sequence = producer.LastSequence + 1
+		if producer.Transaction != nil && p.w.rng.Intn(2) == 0 {
+			marker := record.Marker{ProducerID: simTransactor, Commit: p.w.rng.Intn(2) == 0, Timestamp: 1}
+			p.number = producer.Transaction.Number + 1
+			_, _ = g.prop.command(fsm.WriteMarkersCommand([]MarkerTarget{{Partition: p.part}}, marker, producer.Transaction.Number))
+			return
+		}
+	}
+	var b record.Builder
+	b.SetAttributes(record.AttrTransactional)
+	b.SetProducer(simTransactor, 0, sequence)
+	b.Append(numbered(untracked))
+	_ = g.AppendTransactional(p.part, b.Bytes(), Transaction{ID: "transactor", Number: p.number}, nil, 0)
+}
