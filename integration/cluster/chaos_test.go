@@ -54,7 +54,7 @@ func TestBits(t *testing.T) {
 }
 
 // TestChaos injects random faults for TRIVIUM_CHAOS minutes, with a new cluster every
-// five. In alternate rounds a kill discards unsynced writes.
+// five. Every other fault, up to maxSplits, meets a split. In alternate rounds a kill discards unsynced writes.
 func TestChaos(t *testing.T) {
 	minutes, err := strconv.ParseFloat(os.Getenv("TRIVIUM_CHAOS"), 64)
 	if err != nil {
@@ -67,10 +67,14 @@ func TestChaos(t *testing.T) {
 		left -= length
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TRIVIUM_SEED=%d", s+round)
-			a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
+			a := newSplittingCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
-			for time.Now().Before(end) && !t.Failed() {
-				a.inject(all[rng.IntN(len(all))])
+			for i := 0; time.Now().Before(end) && !t.Failed(); i++ {
+				faults := all
+				if i%2 == 0 && a.splits < maxSplits {
+					faults = splitFaults
+				}
+				a.inject(faults[rng.IntN(len(faults))])
 			}
 			a.verify()
 		}) {

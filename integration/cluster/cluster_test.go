@@ -30,6 +30,11 @@ type testCluster struct {
 	l   *load
 	rng *rand.Rand
 	aim uint32 // the group whose leader the current nemesis targets
+
+	// These are for splitFaults.
+	unsplit  []string      // queues that may still be isolated
+	splits   int           // begun so far
+	splitter *harness.Node // that began the last one
 }
 
 // newIdleCluster starts a cluster without clients and waits until it is healthy.
@@ -70,6 +75,10 @@ func (a *testCluster) inject(n nemesis) {
 	}
 	begin, before := time.Now(), a.l.work.Counts()
 	a.aim = uint32(a.rng.IntN(a.l.groups + 1))
+	if a.l.unpinned {
+		ids := a.groupIDs()
+		a.aim = ids[a.rng.IntN(len(ids))]
+	}
 	n.run(a)
 	broken := time.Since(begin)
 	a.waitHealthy()
@@ -84,6 +93,9 @@ func (a *testCluster) verify() {
 	a.t.Helper()
 	a.l.settle(recoveryTimeout)
 	a.l.check()
+	if a.l.unpinned {
+		a.eachIdleSession(true)
+	}
 	if err := a.c.SameChecksums(recoveryTimeout); err != nil {
 		a.t.Error(err)
 	}

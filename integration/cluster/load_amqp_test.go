@@ -92,7 +92,7 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 func n2seq(n int) int { return -n }
 
 // consumerAMQP acks deliveries and occasionally requeues one.
-func (l *load) consumerAMQP(topic *history.Topic, group, queue string) func(context.Context, *client) {
+func (l *load) consumerAMQP(topic historyOf, group, queue string) func(context.Context, *client) {
 	return func(ctx context.Context, c *client) {
 		for ctx.Err() == nil {
 			conn, err := dialAMQP(c.node())
@@ -108,7 +108,7 @@ func (l *load) consumerAMQP(topic *history.Topic, group, queue string) func(cont
 	}
 }
 
-func (l *load) consumeOn(ctx context.Context, c *client, conn *connection, topic *history.Topic, group, queue string) error {
+func (l *load) consumeOn(ctx context.Context, c *client, conn *connection, topic historyOf, group, queue string) error {
 	if err := conn.ch.Qos(20, 0, false); err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (l *load) consumeOn(ctx context.Context, c *client, conn *connection, topic
 			if !ok {
 				return amqp.ErrClosed
 			}
-			h := topic.Deliver(string(d.Body), group, member, d.Redelivered)
+			h := topic(string(d.Body)).Deliver(string(d.Body), group, member, d.Redelivered)
 			if c.rng.IntN(100) == 0 {
 				h.End()
 				if err := d.Nack(false, true); err != nil {

@@ -30,20 +30,24 @@ func kafkaClient(nodes []*harness.Node, opts ...kgo.Opt) (*kgo.Client, error) {
 
 // produceKafka runs an idempotent acks=all producer and replaces it after a failure.
 func (l *load) produceKafka(ctx context.Context, c *client) {
+	l.produce(ctx, c, only(l.events), kgo.DefaultProduceTopic("events"))
+}
+
+func (l *load) produce(ctx context.Context, c *client, topic historyOf, opts ...kgo.Opt) {
+	opts = append(opts, kgo.RequiredAcks(kgo.AllISRAcks()), kgo.MaxBufferedRecords(4*window), kgo.ProducerLinger(2*time.Millisecond), kgo.RecordDeliveryTimeout(60*time.Second))
 	for ctx.Err() == nil {
 		c.epoch++
-		producer, err := kafkaClient(l.nodes(), kgo.DefaultProduceTopic("events"), kgo.RequiredAcks(kgo.AllISRAcks()),
-			kgo.MaxBufferedRecords(4*window), kgo.ProducerLinger(2*time.Millisecond), kgo.RecordDeliveryTimeout(60*time.Second))
+		producer, err := kafkaClient(l.nodes(), opts...)
 		if err != nil {
 			l.t.Errorf("%s: %v", c.name, err)
 			return
 		}
-		l.produceOn(ctx, c, producer)
+		l.produceOn(ctx, c, topic, producer)
 		producer.Close()
 	}
 }
 
-func (l *load) produceOn(ctx context.Context, c *client, producer *kgo.Client) {
+func (l *load) produceOn(ctx context.Context, c *client, topic historyOf, producer *kgo.Client) {
 	failed := make(chan error, 1)
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
@@ -53,7 +57,7 @@ func (l *load) produceOn(ctx context.Context, c *client, producer *kgo.Client) {
 			continue // without a leader Produce would block forever, as sent records do not time out
 		}
 		payload := c.payload()
-		outcome := l.events.Publish(payload, c.name, c.epoch, seq)
+		outcome := topic(payload).Publish(payload, c.name, c.epoch, seq)
 		seq++
 		producer.Produce(context.Background(), &kgo.Record{Value: []byte(payload)}, func(_ *kgo.Record, err error) {
 			if err == nil {

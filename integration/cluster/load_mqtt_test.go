@@ -103,7 +103,7 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // consumerMQTT is a member of a share group with QoS 1.
-func (l *load) consumerMQTT(topic *history.Topic, group, filter string) func(context.Context, *client) {
+func (l *load) consumerMQTT(topic historyOf, group, filter string) func(context.Context, *client) {
 	return func(ctx context.Context, c *client) {
 		for ctx.Err() == nil {
 			c.epoch++
@@ -114,12 +114,12 @@ func (l *load) consumerMQTT(topic *history.Topic, group, filter string) func(con
 	}
 }
 
-func (l *load) subscribeOn(ctx context.Context, c *client, topic *history.Topic, group, filter string) error {
+func (l *load) subscribeOn(ctx context.Context, c *client, topic historyOf, group, filter string) error {
 	member := memberName(c)
 	var mu sync.Mutex
 	var held []*history.Delivery
 	receive := func(p paho.PublishReceived) (bool, error) {
-		h := topic.Deliver(string(p.Packet.Payload), group, member, true) // MQTT marks nothing for another client
+		h := topic(string(p.Packet.Payload)).Deliver(string(p.Packet.Payload), group, member, true) // MQTT marks nothing for another client
 		mu.Lock()
 		held = append(held, h)
 		mu.Unlock()

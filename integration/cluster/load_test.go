@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/cluster/history"
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -34,20 +36,23 @@ const pace = 5 * time.Millisecond
 //   - once: published with deduplication IDs and retried until confirmed
 //   - fan-a, fan-b: like once, but each publish goes to both
 //   - exact-a, exact-b: each QoS 2 publish goes to both, and to a session's subscription
+//   - spread, after prepareSpread: several partitions, published by an idempotent Kafka producer
 //
 // Consecutive topics are in different data groups if there are several.
 type load struct {
-	t       testing.TB
-	seed    uint64
-	groups  int // data groups at the start
-	work    *history.Topic
-	events  *history.Topic
-	once    *history.Topic
-	fan     []*history.Topic
-	exact   []*history.Topic
-	objects *history.Objects
-	locks   *locks
-	outages []history.Period // only the test's goroutine uses it
+	t        testing.TB
+	seed     uint64
+	groups   int  // data groups at the start
+	unpinned bool // the queues may leave their data groups
+	work     *history.Topic
+	events   *history.Topic
+	once     *history.Topic
+	fan      []*history.Topic
+	exact    []*history.Topic
+	spread   []*history.Topic // by partition
+	objects  *history.Objects
+	locks    *locks
+	outages  []history.Period // only the test's goroutine uses it
 
 	consumers  sync.WaitGroup
 	publishers sync.WaitGroup
@@ -63,6 +68,7 @@ type load struct {
 // groups maps each topic to its share groups. "session" is the MQTT subscription to exactTopic.
 var groups = map[string][]string{
 	"work": {"work", "audit"}, "events": {"events"}, "once": {"once"}, "exact-a": {"session"}, "exact-b": {"exact-b"},
+	spreadQueue: {spreadQueue},
 }
 
 // Routing keys on amq.topic. Key everywhere reaches a queue in each data group.
@@ -82,8 +88,20 @@ func newLoad(t testing.TB, nodes []*harness.Node, seed uint64) *load {
 
 // topics are those with a history.
 func (l *load) topics() []*history.Topic {
-	return slices.Concat([]*history.Topic{l.work, l.events, l.once}, l.fan, l.exact)
+	return slices.Concat([]*history.Topic{l.work, l.events, l.once}, l.fan, l.exact, l.spread)
 }
+
+// partitionOf returns the topic and the partition that a history describes.
+func partitionOf(h *history.Topic) (topic string, partition int32) {
+	topic, index, _ := strings.Cut(h.Name, "/")
+	n, _ := strconv.Atoi(index) // 0 without an index
+	return topic, int32(n)
+}
+
+// historyOf returns the history in which a message is recorded.
+type historyOf func(payload string) *history.Topic
+
+func only(topic *history.Topic) historyOf { return func(string) *history.Topic { return topic } }
 
 // publishTo begins an attempt in the history of each topic.
 func publishTo(topics []*history.Topic, payload string, c *client, seq int) func(history.Outcome) {
@@ -121,6 +139,9 @@ func (l *load) prepare() {
 	declare := func(name, key string, args amqp.Table) {
 		next++
 		all := amqp.Table{"x-data-group": int32(1 + next%uint64(l.groups))}
+		if l.unpinned {
+			clear(all)
+		}
 		maps.Copy(all, args)
 		_, err := c.ch.QueueDeclare(name, true, false, false, false, all)
 		harness.Must(l.t, err)
@@ -169,17 +190,22 @@ func (l *load) start() {
 		publish(fmt.Sprint("amqp-publisher-", i), l.publishAMQP)
 		publish(fmt.Sprint("kafka-producer-", i), l.produceKafka)
 		publish(fmt.Sprint("repeater-", i), l.publishOnce("", "once", l.once))
-		consume(fmt.Sprint("amqp-worker-", i), l.consumerAMQP(l.work, "work", "work"))
-		consume(fmt.Sprint("amqp-auditor-", i), l.consumerAMQP(l.work, "audit", "$share/audit/work"))
+		consume(fmt.Sprint("amqp-worker-", i), l.consumerAMQP(only(l.work), "work", "work"))
+		consume(fmt.Sprint("amqp-auditor-", i), l.consumerAMQP(only(l.work), "audit", "$share/audit/work"))
 		consume(fmt.Sprint("amqp-locker-", i), l.lock)
 		consume(fmt.Sprint("amqp-namer-", i), l.name)
 	}
 	publish("fan-repeater", l.publishOnce("amq.topic", fanKey, l.fan...))
 	publish("mqtt-publisher", l.publishMQTT)
-	consume("mqtt-worker", l.consumerMQTT(l.work, "work", "$queue/work"))
-	consume("amqp-once-worker", l.consumerAMQP(l.once, "once", "once"))
-	consume("amqp-event-worker", l.consumerAMQP(l.events, "events", "events"))
-	consume("mqtt-event-worker", l.consumerMQTT(l.events, "events", "$queue/events"))
+	consume("mqtt-worker", l.consumerMQTT(only(l.work), "work", "$queue/work"))
+	consume("amqp-once-worker", l.consumerAMQP(only(l.once), "once", "once"))
+	consume("amqp-event-worker", l.consumerAMQP(only(l.events), "events", "events"))
+	consume("mqtt-event-worker", l.consumerMQTT(only(l.events), "events", "$queue/events"))
+	if l.spread != nil {
+		publish("spread-producer", l.produceSpread)
+		consume("amqp-spread-worker", l.consumerAMQP(l.spreadHistory, spreadQueue, spreadQueue))
+		consume("mqtt-spread-worker", l.consumerMQTT(l.spreadHistory, spreadQueue, "$queue/"+spreadQueue))
+	}
 }
 
 // client is one client: its name, its choices, and the number of its connection.
@@ -245,7 +271,8 @@ func (l *load) settle(timeout time.Duration) {
 	l.stop()
 	l.publishers.Wait()
 	for _, topic := range l.topics() {
-		for _, group := range groups[topic.Name] {
+		name, _ := partitionOf(topic)
+		for _, group := range groups[name] {
 			left := topic.Undelivered(group)
 			for shrunk := time.Now(); len(left) > 0 && time.Since(shrunk) < timeout; {
 				pause(context.Background(), 200*time.Millisecond)
@@ -284,7 +311,8 @@ func (l *load) describe(topic *history.Topic, group string, left []string) {
 func (l *load) check() {
 	l.t.Helper()
 	for _, topic := range l.topics() {
-		log, err := replay(l.nodes()[0], topic.Name)
+		name, partition := partitionOf(topic)
+		log, err := replayPartition(l.nodes()[0], name, partition)
 		if err != nil {
 			l.t.Errorf("replay %s: %v", topic.Name, err)
 			continue
@@ -382,10 +410,12 @@ func dialAMQP(n *harness.Node) (*connection, error) {
 func (c *connection) close() { _ = c.conn.CloseDeadline(time.Now().Add(time.Second)) }
 
 // replay reads a topic over Kafka from its first offset to its end.
-func replay(n *harness.Node, topic string) ([]string, error) {
+func replay(n *harness.Node, topic string) ([]string, error) { return replayPartition(n, topic, 0) }
+
+func replayPartition(n *harness.Node, topic string, partition int32) ([]string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
-	c, err := kafkaClient([]*harness.Node{n}, consume(topic)...)
+	c, err := kafkaClient([]*harness.Node{n}, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
 	if err != nil {
 		return nil, err
 	}
@@ -397,7 +427,7 @@ func replay(n *harness.Node, topic string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	end, _ := ends.Lookup(topic, 0)
+	end, _ := ends.Lookup(topic, partition)
 	var log []string
 	for int64(len(log)) < end.Offset {
 		f := c.PollFetches(ctx)
