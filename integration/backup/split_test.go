@@ -3,8 +3,10 @@ package backup
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,6 +75,42 @@ func TestBackupsAcrossSplits(t *testing.T) {
 	c.shutdown()
 	killAll(cluster)
 	checkBackups(t, points)
+}
+
+// The survivor of a cluster that was lost in the middle of a split has all confirmed messages.
+func TestForceNewClusterDuringASplit(t *testing.T) {
+	cluster, c := splitCluster(t)
+	c.shutdown()
+	must(t, cluster.SameChecksums(harness.Timeout))
+	left, err := cluster.GroupLeader(harness.HomeGroup, harness.Timeout)
+	must(t, err)
+	var asking sync.WaitGroup
+	asking.Go(func() { _, _ = left.Isolate(queue) }) // the kill ends the call
+	awaitFile(t, filepath.Join(left.Dir, "group-2"))
+	left.Kill()
+	killAll(cluster)
+	asking.Wait()
+	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "is now the only member")
+	left.Removed = false
+	must(t, left.Run())
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
+	checkState(t, left.Addresses, c.confirmed())
+	if group, err := left.QueueGroup(queue); group != 2 || err != nil {
+		t.Errorf("the queue is in data group %d, %v; want 2", group, err)
+	}
+}
+
+// awaitFile returns within a millisecond after a file appears, which is sooner than harness.Wait.
+func awaitFile(t *testing.T, name string) {
+	t.Helper()
+	tick, timeout := time.Tick(time.Millisecond), time.After(3*harness.Timeout)
+	for _, err := os.Stat(name); err != nil; _, err = os.Stat(name) {
+		select {
+		case <-tick:
+		case <-timeout:
+			t.Fatalf("timed out waiting for %s", name)
+		}
+	}
 }
 
 // A backup of a cluster whose group IDs have a gap restores, and the restored node splits again.

@@ -35,6 +35,19 @@ func splittable(t *testing.T) *State {
 		PutValue{SlotsKey("/"), bytes.Repeat([]byte{0, 0, 0, 1}, SlotCount)})
 }
 
+func TestNewClusterDropsARequestedSplitAndTakesOverALoggedOne(t *testing.T) {
+	split := Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: wholeTopic.ID}}}
+	s := applyAll(t, splittable(t), BeginSplit{split})
+	s = applyAll(t, s, ForgetNodes{}, PutDataGroup{DataGroup{ID: 1, Replicas: []string{"new"}, Ready: true}})
+	if _, ok := s.PendingSplit(1); ok {
+		t.Error("the split is pending after ForgetNodes, want it dropped")
+	}
+	s = applyAll(t, s, FinishSplit{Split: split, Replicas: []string{"a", "b", "c"}})
+	if g, _ := s.DataGroup(2); !slices.Equal(g.Replicas, []string{"new"}) {
+		t.Errorf("replicas of the new group: got %v, want those of its source", g.Replicas)
+	}
+}
+
 func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 	s := applyAll(t, splittable(t), BeginSplit{Split{
 		Source: 1, Group: 2,
@@ -50,8 +63,8 @@ func TestSplitMovesTopicsAndSlotsInOneCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	pending, ok := s.PendingSplit(1)
-	if !ok || s.SplitDone(2) || s.PartitionCount(2) != 0 || s.NextDataGroupID() != 3 {
-		t.Fatalf("after BeginSplit: pending %v, done %v, %d partitions moved, next ID %d; want true, false, 0, 3", ok, s.SplitDone(2), s.PartitionCount(2), s.NextDataGroupID())
+	if !ok || s.SplitDone(2) || s.HasTopics(2) || s.NextDataGroupID() != 3 {
+		t.Fatalf("after BeginSplit: pending %v, done %v, topics moved %v, next ID %d; want true, false, false, 3", ok, s.SplitDone(2), s.HasTopics(2), s.NextDataGroupID())
 	}
 	if _, _, err := s.Apply([]Op{PutDataGroup{DataGroup{ID: 2}}}); kernel.CodeOf(err) != kernel.CodePrecondition {
 		t.Errorf("creating the reserved group: got %v, want CodePrecondition", err)
