@@ -148,7 +148,7 @@ func (p *Planner) offerMoves(best *choice, g *Group, i int, mayCopy bool) {
 	}
 	for _, to := range p.up {
 		// The first conditions only save most of the search.
-		if i == 0 && p.led.excess(to.led.Plus(g.Load))-p.led.excess(to.led) <= maxPassedOn*led {
+		if i == 0 && p.led.growth(&to.led, &g.Load, 1) <= maxPassedOn*led {
 			p.offerLeader(best, g, to, mayCopy)
 		}
 		if i > 0 && p.storedChange(to, g, 1) < stored && p.mayReplace(g, i, to) {

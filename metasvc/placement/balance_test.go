@@ -4,11 +4,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"reflect"
 	"slices"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -177,8 +177,8 @@ func TestTwoHundredNodesComeToRestBalancedOverZones(t *testing.T) {
 	for zones, sizes := range map[int][]int{0: {3, 4, 5, 6, 7, 8, 9, 10, 30}, 5: {5, 50, 200}} {
 		t.Run(fmt.Sprintf("%d zones", zones), func(t *testing.T) {
 			last := sizes[len(sizes)-1]
-			if last == 200 && os.Getenv("TRIVIUM_NEMESES") == "" {
-				t.Skip("set TRIVIUM_NEMESES to plan for 200 nodes")
+			if last == 200 {
+				slow.Skip(t)
 			}
 			p := newTestPlanner(0, 3)
 			p.store(0, queues(15*last, 1), partitions(0, 5*last), slots("a", 1e5), slots("b", 1e5), slots("c", 1e5), slots("d", 1e5))
@@ -269,9 +269,10 @@ func TestNewlySpreadTopicGetsDifferentLeaders(t *testing.T) {
 
 func TestOnlyRepairGoesOnWhileBalancingIsStopped(t *testing.T) {
 	for name, stop := range map[string]func(*Planner){
-		"paused":            func(p *Planner) { p.Paused = true },
-		"a node is down":    func(p *Planner) { p.Nodes[5].State = Down },
-		"a load is unknown": func(p *Planner) { p.Groups[0].Unmeasured = true },
+		"paused":             func(p *Planner) { p.Paused = true },
+		"a node is down":     func(p *Planner) { p.Nodes[5].State = Down },
+		"a load is unknown":  func(p *Planner) { p.Groups[0].Unmeasured = true },
+		"a split is pending": func(p *Planner) { p.Groups[0].Splitting = true },
 	} {
 		p := newTestPlanner(0, 3)
 		p.store(0, queues(36, 1))
@@ -293,6 +294,16 @@ func TestOnlyRepairGoesOnWhileBalancingIsStopped(t *testing.T) {
 		if n := p.member("1").replicas; n != 0 {
 			t.Errorf("%s: the lost node has %d replicas, want 0", name, n)
 		}
+	}
+}
+
+func TestNewGroupSkipsTheIDOfAPendingSplit(t *testing.T) {
+	p := newTestPlanner(0, 3)
+	p.Groups[0].Splitting, p.NextID = true, 3
+	p.grow(3)
+	p.converge(t)
+	if len(p.Groups) != 3 || p.Groups[1].ID != 3 || p.Groups[2].ID != 4 {
+		t.Errorf("got %d groups, the second with ID %d; want the groups 1, 3 and 4", len(p.Groups), p.Groups[1].ID)
 	}
 }
 

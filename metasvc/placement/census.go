@@ -73,6 +73,17 @@ func (l *limits) excess(load kernel.Load) (sum float64) {
 	return sum
 }
 
+// growth returns how much the excess of a load grows if sign times more is added.
+func (l *limits) growth(load, more *kernel.Load, sign float64) (sum float64) {
+	for k := range load {
+		before := load[k] - l.limit[k]
+		if after := before + sign*more[k]; before > 0 || after > 0 {
+			sum += (square(max(after, 0)) - square(max(before, 0))) / square(l.scale[k])
+		}
+	}
+	return sum
+}
+
 func square(x float64) float64 { return x * x }
 
 // census is what a Planner derives from its fields.
@@ -180,7 +191,7 @@ func (c *census) ledExcess(m *member) float64 {
 
 // ledChange returns how much a node's excess grows if it leads sign times g more.
 func (c *census) ledChange(m *member, g *Group, sign int) float64 {
-	change := c.led.excess(m.led.Plus(g.Load.Times(float64(sign)))) - c.led.excess(m.led)
+	change := c.led.growth(&m.led, &g.Load, float64(sign))
 	for topic, n := range g.Spread {
 		change += c.spreadExcess(topic, m.spread[topic]+sign*n) - c.spreadExcess(topic, m.spread[topic])
 	}
@@ -189,7 +200,8 @@ func (c *census) ledChange(m *member, g *Group, sign int) float64 {
 
 // storedChange returns how much a node's excess grows if it stores sign times g more.
 func (c *census) storedChange(m *member, g *Group, sign int) float64 {
-	return c.stored.excess(m.stored.Plus(Stored(g.Load).Times(float64(sign)))) - c.stored.excess(m.stored)
+	stored := Stored(g.Load)
+	return c.stored.growth(&m.stored, &stored, float64(sign))
 }
 
 // gain returns by how much a move lowers the sum of the excesses of all nodes.

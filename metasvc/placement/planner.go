@@ -46,6 +46,7 @@ type Group struct {
 	Unmeasured bool                   // Load is not known
 	Spread     map[kernel.TopicID]int // its number of partitions of each spread topic
 	Unused     bool                   // it stores nothing, and nothing names it
+	Splitting  bool                   // a split of it is pending
 	Resting    bool                   // it has moved so often that it must not move for load again
 
 	units []Unit // the result of Planner.Units; not nil once that was called
@@ -58,6 +59,7 @@ type Planner struct {
 	Groups []*Group // by ID; the methods modify them
 	Count  int      // fixed number of data groups, which are then never split; 0 means at least one per node
 	Factor int      // replicas per group
+	NextID uint32   // the lowest ID for a new group, which is above those of pending splits
 	Paused bool     // only repair, and add the groups that are missing
 	// Units returns the parts of a group that can be split off. It is called at most once for a
 	// group, and only if that should be split. Nil means that no group can be.
@@ -100,7 +102,7 @@ func (p *Planner) Plan() (changed []catalog.DataGroup) {
 // does not prevent that, because its replacement leaves them uneven.
 func (p *Planner) mayEvenOut() bool {
 	return !p.Paused && !slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.State == Down }) &&
-		!slices.ContainsFunc(p.Groups, func(g *Group) bool { return g.Unmeasured })
+		!slices.ContainsFunc(p.Groups, func(g *Group) bool { return g.Unmeasured || g.Splitting })
 }
 
 // Unpin removes the pins of all groups, and balances their preferred leaders.
@@ -154,9 +156,9 @@ func (g *Group) Settled() bool {
 		!slices.ContainsFunc(g.Replicas, func(id string) bool { return !slices.Contains(g.Voters, id) })
 }
 
-// movable reports whether a group is settled and all its replicas are up.
+// movable reports whether a group is settled, is not being split, and has all its replicas up.
 func (p *Planner) movable(g *Group) bool {
-	return g.Settled() && !slices.ContainsFunc(g.Replicas, func(id string) bool { return p.member(id).State != Up })
+	return g.Settled() && !g.Splitting && !slices.ContainsFunc(g.Replicas, func(id string) bool { return p.member(id).State != Up })
 }
 
 // repair replaces a group's lost and leaving replicas and restores the replication factor.
@@ -229,7 +231,7 @@ func (p *Planner) sharedGroups() (count int) {
 }
 
 // nextID returns the ID of the next new group.
-func (p *Planner) nextID() uint32 { return p.Groups[len(p.Groups)-1].ID + 1 }
+func (p *Planner) nextID() uint32 { return max(p.NextID, p.Groups[len(p.Groups)-1].ID+1) }
 
 // addGroup adds an empty group if there are too few. It reports whether it did.
 func (p *Planner) addGroup() bool {

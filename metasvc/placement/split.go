@@ -33,6 +33,7 @@ type Unit struct {
 	Topic  kernel.TopicID // unless it is a Slot
 	Tenant string         // of a Slot
 	Index  int32          // of a Partition or a Slot
+	Empty  []uint8        // slots without sessions that leave together with a Slot
 	Load   kernel.Load
 }
 
@@ -120,11 +121,17 @@ func (p *Planner) bestSplitOf(g *Group, from *member) (best choice) {
 	if p.ledChange(from, g, -1) > -minGain {
 		return best
 	}
-	for _, to := range p.targets(g, from) {
-		part := g.part(p.nextID(), p.divide(p.unitsOf(g), from, to))
-		remains := len(part.units) < len(g.units) || p.sizable(g.Load.Plus(part.Load.Times(-1))) // or the group can move as it is
-		if remains && (p.sizable(part.Load) || p.crowded(from, part)) {
-			p.offerLeader(&best, part, to, true)
+	targets, units := p.targets(g, from), p.largestFirst(p.unitsOf(g))
+	for _, aim := range []aim{upToMean, halfDifference} {
+		for _, to := range targets {
+			part := g.part(p.nextID(), p.divide(units, from, to, aim))
+			remains := len(part.units) < len(units) || p.sizable(g.Load.Plus(part.Load.Times(-1))) // or the group can move as it is
+			if remains && (p.sizable(part.Load) || p.crowded(from, part)) {
+				p.offerLeader(&best, part, to, true)
+			}
+		}
+		if best.group != nil {
+			break
 		}
 	}
 	return best
@@ -140,31 +147,54 @@ func (p *Planner) sizable(l kernel.Load) bool {
 	return false
 }
 
-// targets returns the nodes that have the least of what a node leads too much of in g.
-func (p *Planner) targets(g *Group, from *member) []*member {
-	cost := map[*member]float64{}
-	var list []*member
+// targets returns the nodes that have the least of what a node leads too much of in g, best first.
+func (p *Planner) targets(g *Group, from *member) (best []*member) {
+	var weights kernel.Load
+	for k, scale := range p.led.scale {
+		weights[k] = (max(from.led[k]-p.led.limit[k], 0)/scale + tolerance) / scale
+	}
+	var crowded []kernel.TopicID
+	for topic := range g.Spread {
+		if p.spreadExcess(topic, from.spread[topic]) > 0 {
+			crowded = append(crowded, topic)
+		}
+	}
+	var costs []float64 // of best
 	for _, to := range p.up {
 		if to == from || to.Low || to.Slow {
 			continue
 		}
-		list = append(list, to)
-		for k, scale := range p.led.scale {
-			cost[to] += (max(from.led[k]-p.led.limit[k], 0)/scale + tolerance) * to.led[k] / scale
+		cost := 0.0
+		for k := range weights {
+			cost += weights[k] * to.led[k]
 		}
-		for topic := range g.Spread {
-			cost[to] += p.spreadExcess(topic, from.spread[topic]) * float64(to.spread[topic]) / float64(max(p.shares[topic], 1))
+		for _, topic := range crowded {
+			cost += p.spreadExcess(topic, from.spread[topic]) * float64(to.spread[topic]) / float64(max(p.shares[topic], 1))
+		}
+		i := len(best)
+		for i > 0 && cost < costs[i-1]-negligible {
+			i--
+		}
+		if i < splitTargets {
+			best = slices.Insert(best[:min(len(best), splitTargets-1)], i, to)
+			costs = slices.Insert(costs[:len(best)-1], i, cost)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b *member) int { return highestFirst(cost[b], cost[a]) })
-	return list[:min(len(list), splitTargets)]
+	return best
 }
 
-// divide chooses the units that one node should pass to another. For each kind of load and each spread
-// topic, it aims at what fills the other node up to the mean, but at most at half of their difference.
-// It takes the units from the largest down, each if that brings the sum closer to these aims.
-func (p *Planner) divide(units []Unit, from, to *member) (taken []Unit) {
-	aim := func(from, to, mean float64) float64 { return max(min((from-to)/2, mean-to), 0) }
+// aim returns how much of one kind of load a node should pass to another.
+type aim func(from, to, mean float64) float64
+
+// upToMean fills the other node once, which takes the fewest splits.
+func upToMean(from, to, mean float64) float64 { return max(min((from-to)/2, mean-to), 0) }
+
+// halfDifference also relieves a node if every unit would take the other one above the mean.
+func halfDifference(from, to, _ float64) float64 { return max((from-to)/2, 0) }
+
+// divide chooses the units that one node should pass to another. It has an aim for each kind of load
+// and each spread topic, and takes each unit in turn if that brings the sum closer to these aims.
+func (p *Planner) divide(units []Unit, from, to *member, aim aim) (taken []Unit) {
 	var missing kernel.Load
 	for k := range missing {
 		missing[k] = aim(from.led[k], to.led[k], p.led.mean[k])
@@ -177,8 +207,8 @@ func (p *Planner) divide(units []Unit, from, to *member) (taken []Unit) {
 	closer := func(missing, amount, scale float64) float64 {
 		return square(missing/scale) - square((missing-amount)/scale)
 	}
-	for _, i := range p.largestFirst(units) {
-		u, gain := units[i], 0.0
+	for _, u := range units {
+		gain := 0.0
 		for k := range missing {
 			gain += closer(missing[k], u.Load[k], p.led.scale[k])
 		}
@@ -197,9 +227,9 @@ func (p *Planner) divide(units []Unit, from, to *member) (taken []Unit) {
 	return taken
 }
 
-// largestFirst returns the indexes of units by descending size. A partition of a spread topic also
+// largestFirst returns a copy of units, by descending size. A partition of a spread topic also
 // has the size that it has within its topic.
-func (p *Planner) largestFirst(units []Unit) []int {
+func (p *Planner) largestFirst(units []Unit) []Unit {
 	order, sizes := make([]int, len(units)), make([]float64, len(units))
 	for i, u := range units {
 		order[i] = i
@@ -211,5 +241,9 @@ func (p *Planner) largestFirst(units []Unit) []int {
 		}
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), a-b) })
-	return order
+	sorted := make([]Unit, len(units))
+	for i, from := range order {
+		sorted[i] = units[from]
+	}
+	return sorted
 }
