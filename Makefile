@@ -200,6 +200,10 @@ bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 
 bench-failures: bench-driver ## errors, repeats and waits of clients during failures, beside RabbitMQ (needs root); ONLY=Trivium, RabbitMQ or Trivium/kill
 	$(call benchmark,FailedNode/$(ONLY)) $(if $(filter Trivium%,$(ONLY)),,$(RABBITMQ))
 
+.PHONY: bench-growth
+bench-growth: bench-driver ## grow one filled node to six: the longest wait, and the busiest node's share of the bytes sent
+	$(call benchmark,Growth)
+
 bench-cluster: bench-driver ## compare three nodes with three RabbitMQ nodes
 	$(call benchmark,PeerClusters) $(RABBITMQ) $(BENCH)
 

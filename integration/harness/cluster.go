@@ -33,6 +33,8 @@ type ClusterConfig struct {
 	// DataGroups sets cluster.data_groups; 0 means one per node. With 1, Cluster.Leader
 	// leads every queue, topic and session.
 	DataGroups int
+	// Growing gives a single node a cluster listener, so that others can be added.
+	Growing bool
 	// Seeded starts all nodes together, each with the full list of seeds.
 	Seeded bool
 	Zones  []string // node.zone of the first nodes
@@ -217,7 +219,7 @@ func (n *Node) login() (user, password string) {
 // peerArguments returns the node's cluster flags. A later --cluster flag overrides the
 // one returned here.
 func (n *Node) peerArguments() (argv []string) {
-	if n.cluster.config.Nodes == 1 {
+	if n.cluster.config.Nodes == 1 && !n.cluster.config.Growing {
 		return nil
 	}
 	argv = append(argv, "--cluster", n.Peers)

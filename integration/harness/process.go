@@ -218,6 +218,19 @@ func (p *Process) WrittenBytes() int64 {
 	return values["write_bytes"] - values["cancelled_write_bytes"]
 }
 
+// SentBytes returns the bytes that the process has sent on its open TCP connections. It is 0 without
+// the program ss.
+func (p *Process) SentBytes() (sum int64) {
+	out, _ := exec.Command("ss", "--tcp", "--info", "--numeric", "--processes", "--oneline").Output()
+	for line := range strings.Lines(string(out)) {
+		if _, rest, ok := strings.Cut(line, " bytes_sent:"); ok && strings.Contains(line, fmt.Sprintf("pid=%d,", p.PID())) {
+			n, _ := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
+			sum += n
+		}
+	}
+	return sum
+}
+
 // procValues returns the numbers in a file of /proc/PID whose lines have the form "name: value".
 func (p *Process) procValues(file string) map[string]int64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.PID(), file)) // the result is empty without /proc

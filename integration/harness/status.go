@@ -194,7 +194,7 @@ func (c *Cluster) Leader(timeout time.Duration) (*Node, error) {
 
 // GroupLeader waits until all reachable nodes that know a group's leader agree on it.
 func (c *Cluster) GroupLeader(group uint32, timeout time.Duration) (leader *Node, err error) {
-	if c.config.Nodes == 1 {
+	if len(c.Nodes) == 1 {
 		return c.Nodes[0], nil
 	}
 	err = eventually(timeout, func() error {
@@ -240,7 +240,7 @@ func (c *Cluster) NextGroupLeader(group uint32, last *Node, timeout time.Duratio
 // WaitHealthy waits until every member reports all members as reachable and fully
 // replicated, and every group as having its assigned voters and its preferred leader.
 func (c *Cluster) WaitHealthy(timeout time.Duration) error {
-	if c.config.Nodes == 1 {
+	if len(c.Nodes) == 1 {
 		return nil // a single node is healthy once it is ready
 	}
 	return eventually(timeout, func() error {
@@ -306,7 +306,7 @@ func (s Checksum) same(other Checksum) bool {
 // SameChecksums waits until all replicas of each group report the same checksums. Clients
 // must not publish or declare meanwhile.
 func (c *Cluster) SameChecksums(timeout time.Duration) error {
-	if c.config.Nodes == 1 {
+	if len(c.Nodes) == 1 {
 		return nil
 	}
 	return eventually(timeout, func() error {

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// SlotsPrefix and a tenant's name are the key of its session slots in the generic table. Each slot
-	// has SlotSize bytes, which start with the ID of its data group.
+	// SlotsPrefix and a tenant's name are the key of its session slots in the generic table. The value
+	// has the ID of each slot's data group, big-endian.
 	SlotsPrefix = "slots/"
 	// SlotSize is the length of one slot.
-	SlotSize = 8
+	SlotSize = 4
 
 	// DataGroupPolicy is the policy key that names the data group of new queues.
 	DataGroupPolicy = "data-group"

@@ -70,9 +70,3 @@ func (s *State) DataGroups(fn func(*DataGroup)) {
 	fn(first)
 	s.dataGroups.Delete(numberKey(FirstDataGroup)).Each(fn)
 }
-
-// LastDataGroup returns the highest ID of a data group.
-func (s *State) LastDataGroup() (id uint32) {
-	s.DataGroups(func(g *DataGroup) { id = g.ID })
-	return id
-}

@@ -10,12 +10,11 @@ import (
 // SlotCount is the number of slots into which a tenant's MQTT client IDs are divided.
 const SlotCount = 256
 
-// SlotsKey returns the key of the value that assigns a tenant's slots to data groups. The value has an
-// item of equal size for each slot, which begins with the group's ID (4 bytes, big endian).
+// SlotsKey returns the key of the value that assigns a tenant's slots to data groups.
 func SlotsKey(tenant string) string { return SlotsPrefix + tenant }
 
 // slotItem returns the item of a slot in the value of SlotsKey.
-func slotItem(value []byte, slot uint8) []byte { return value[int(slot)*(len(value)/SlotCount):] }
+func slotItem(value []byte, slot uint8) []byte { return value[int(slot)*SlotSize:] }
 
 // Split says what leaves a data group for a new one. Values are immutable.
 type Split struct {

@@ -26,8 +26,6 @@ const (
 	// maxMoves is how often one run moves a group for each of its replicas. A run therefore ends even
 	// if the load keeps changing.
 	maxMoves = 3
-	// splits lets the planner propose splits. It is off because changeOp has no operation for them.
-	splits = false
 )
 
 // balancer makes the planner's throttled changes, one at a time, while this node leads the catalog.
@@ -158,12 +156,13 @@ func (b *balancer) start(v *view, c placement.Change) error {
 	cat := mgr.replicas.Load().Catalog
 	state := cat.State()
 	planned, _ := v.state.DataGroup(c.Group)
-	if now, _ := state.DataGroup(c.Group); now != planned || state.RebalancePaused() {
+	now, _ := state.DataGroup(c.Group)
+	if _, splitting := state.PendingSplit(c.Group); now != planned || splitting || state.RebalancePaused() {
 		return nil
 	}
 	mgr.log.Info().Str("kind", string(c.Kind)).Uint32("data_group", c.Group).Uint32("new_data_group", c.NewGroup).
 		Str("from", c.From).Str("to", c.To).Msg("balancing the cluster")
-	if _, err := cat.Do(ctx, changeOp(planned, c)); err != nil {
+	if _, err := cat.Do(ctx, changeOp(state, planned, c)); err != nil {
 		return fmt.Errorf("start a change of data group %d: %w", c.Group, err)
 	}
 	if b.moves != nil && c.Kind != kernel.RebalanceSplit {
@@ -176,25 +175,12 @@ func (b *balancer) start(v *view, c placement.Change) error {
 	return nil
 }
 
-// changeOp returns the operation that starts a change of the group d.
-func changeOp(d *catalog.DataGroup, c placement.Change) catalog.Op {
-	if c.Kind == kernel.RebalanceDelete {
-		return catalog.DropDataGroup{ID: c.Group}
-	}
-	g := *d
-	g.Replicas = c.Replicas
-	return catalog.PutDataGroup{Group: g}
-}
-
 // prepare gives the planner what only its throttled changes need. The result holds the first error
 // with which the planner fails to get the units of a group.
 func (mgr *Manager) prepare(ctx context.Context, v *view, p *placement.Planner) (failed *error) {
 	failed = new(error)
 	for _, g := range p.Groups {
 		g.Unused = g.Unused && p.MayDelete(g) && !v.state.NamesDataGroup(g.ID)
-	}
-	if !splits {
-		return failed
 	}
 	p.Units = func(group uint32) []placement.Unit {
 		units, err := mgr.units(ctx, group)
@@ -232,6 +218,8 @@ func (v *view) groupObstacle(g *placement.Group) string {
 	switch {
 	case g.Deleted():
 		return ""
+	case g.Splitting:
+		return "is being split"
 	case g.Voters == nil:
 		return "has no leader"
 	case !g.Settled() || slices.ContainsFunc(g.Replicas, func(id string) bool { return !v.caughtUp(id, g.ID, nil) }):

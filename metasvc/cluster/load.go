@@ -16,10 +16,10 @@ const unitsTime = 10 * time.Second
 // LoadReport is what the leader of a data group sends about it in its heartbeats.
 type LoadReport struct {
 	Load kernel.Load // without queues and partitions, which the catalog counts
-	// LastGroup is catalog.State.LastDataGroup at the time of the measurement. A report from before a
+	// GroupRecords is catalog.State.DataGroupRecords at the time of the measurement. A report from before a
 	// split therefore shows as outdated.
-	LastGroup uint32
-	Vacant    bool // the group has stored nothing for some time
+	GroupRecords int
+	Vacant       bool // the group has stored nothing for some time
 }
 
 // Meter measures the data groups that this node leads. It must be safe for concurrent use.
@@ -75,7 +75,7 @@ func (mgr *Manager) loadReport(group uint32) *clusterpb.LoadReport {
 	if r == nil {
 		return nil
 	}
-	return &clusterpb.LoadReport{Values: r.Load[:], LastGroup: r.LastGroup, Vacant: r.Vacant}
+	return &clusterpb.LoadReport{Values: r.Load[:], GroupRecords: uint32(r.GroupRecords), Vacant: r.Vacant}
 }
 
 func decodeLoad(values []float64) (l kernel.Load) {
@@ -85,7 +85,7 @@ func decodeLoad(values []float64) (l kernel.Load) {
 
 // measure sets the loads of the planner's groups.
 func (mgr *Manager) measure(v *view, p *placement.Planner) {
-	loads, last := mgr.Loads(), v.state.LastDataGroup()
+	loads, records := mgr.Loads(), v.state.DataGroupRecords()
 	byID := map[uint32]*placement.Group{}
 	for _, g := range p.Groups {
 		if g.Deleted() {
@@ -98,7 +98,7 @@ func (mgr *Manager) measure(v *view, p *placement.Planner) {
 			load = decodeLoad(report.Values)
 		}
 		g.Load = v.state.WithCounts(g.ID, load)
-		g.Unmeasured = report.GetLastGroup() != last && (g.Load != kernel.Load{} || v.state.HasTopics(g.ID))
+		g.Unmeasured = int(report.GetGroupRecords()) != records && (g.Load != kernel.Load{} || v.state.HasTopics(g.ID))
 		g.Unused = report.GetVacant()
 		g.Spread = map[kernel.TopicID]int{}
 	}
@@ -129,7 +129,7 @@ func (mgr *Manager) units(ctx context.Context, group uint32) ([]placement.Unit, 
 	reply, err := client.Units(ctx, &clusterpb.UnitsRequest{Group: group})
 	var units []placement.Unit
 	for _, u := range reply.GetUnits() {
-		units = append(units, placement.Unit{Kind: placement.UnitKind(u.Kind), Topic: kernelpb.TopicID(u.Topic), Tenant: string(u.Tenant), Index: u.Index, Load: decodeLoad(u.Load)})
+		units = append(units, placement.Unit{Kind: placement.UnitKind(u.Kind), Topic: kernelpb.TopicID(u.Topic), Tenant: string(u.Tenant), Index: u.Index, Empty: u.Empty, Load: decodeLoad(u.Load)})
 	}
 	return units, err
 }
@@ -149,7 +149,7 @@ func (s peerService) Units(ctx context.Context, req *clusterpb.UnitsRequest) (*c
 	units, out := s.node.localUnits(req.Group), new(clusterpb.UnitList)
 	for i := range units {
 		u := &units[i]
-		out.Units = append(out.Units, &clusterpb.Unit{Kind: uint32(u.Kind), Topic: u.Topic[:], Tenant: []byte(u.Tenant), Index: u.Index, Load: u.Load[:]})
+		out.Units = append(out.Units, &clusterpb.Unit{Kind: uint32(u.Kind), Topic: u.Topic[:], Tenant: []byte(u.Tenant), Index: u.Index, Empty: u.Empty, Load: u.Load[:]})
 	}
 	return out, nil
 }

@@ -25,7 +25,7 @@ func (mgr *Manager) lost(raftID string, leadSince time.Time) bool {
 // newPlanner returns the planner of the catalog leader.
 func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner {
 	settings := mgr.settings.effective(v.state)
-	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor, Paused: v.state.RebalancePaused()}
+	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor, NextID: v.state.NextDataGroupID(), Paused: v.state.RebalancePaused()}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
 		one := placement.Node{ID: c.Raft, Zone: c.Zone, Low: v.infos[c.Raft].GetLow(), Slow: v.infos[c.Raft].GetSlow()}
@@ -41,6 +41,7 @@ func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner 
 	}
 	v.state.DataGroups(func(d *catalog.DataGroup) {
 		one := &placement.Group{DataGroup: *d}
+		_, one.Splitting = v.state.PendingSplit(d.ID)
 		if g, leader := v.group(d.ID); leader != "" {
 			one.Voters = append([]string{leader}, slices.DeleteFunc(slices.Clone(g.Voters), func(id string) bool { return id == leader })...)
 			one.Pending = len(g.Learners) > 0 || !g.Committed

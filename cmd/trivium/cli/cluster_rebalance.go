@@ -94,7 +94,7 @@ func (a *app) clusterRebalance() *cobra.Command {
 		return a.rebalance(c, wait)
 	})
 	cmd.Long = "Undo `trivium cluster move`, and balance the nodes now if their load is uneven. The cluster does\n" +
-		"that by itself when nodes are added or removed, and when an imbalance lasts. It moves\n" +
+		"that by itself when nodes are added or removed, and when an imbalance lasts. It splits or moves\n" +
 		"one data group at a time. Repairs and removals go on while balancing is paused."
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until every Raft group has a leader and the cluster has come to rest")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the steps and change nothing")

@@ -60,8 +60,8 @@ const (
 // imported reports whether the cluster has loaded a definitions file.
 func (n *process) imported() bool { return n.broker.Topology.Mark(definitionsMark) != nil }
 
-// awaitFirstImport waits until a new cluster has its data groups, because topics never move to
-// groups that are added later. It then lets the catalog leader go first: nodes that import at the
+// awaitFirstImport waits until a new cluster has its data groups, because it would otherwise
+// have to split them at once. It then lets the catalog leader go first: nodes that import at the
 // same time do not see each other's choices, and spread the topics unevenly.
 func (n *process) awaitFirstImport() {
 	node := n.broker.Node

@@ -136,7 +136,7 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 		}
 		o := m.observe(r, now)
 		observed[r.ID] = o
-		report := &cluster.LoadReport{LastGroup: state.LastDataGroup(), Vacant: !o.vacant.IsZero() && now.Sub(o.vacant) >= vacantTime}
+		report := &cluster.LoadReport{GroupRecords: state.DataGroupRecords(), Vacant: !o.vacant.IsZero() && now.Sub(o.vacant) >= vacantTime}
 		state.TopicsAt(loc, func(t *kernel.Topic) {
 			for _, index := range t.PartitionsAt(loc) {
 				key := partitionKey{t.ID, index}
@@ -181,7 +181,7 @@ func (m *Meter) observe(r node.Replica, now time.Time) observation {
 // publish replaces the results, and sends them at once if the planner may be waiting for them.
 func (m *Meter) publish(rates map[partitionKey]rate, reports map[uint32]*cluster.LoadReport) {
 	m.mu.Lock()
-	awaited := !maps.EqualFunc(m.reports, reports, func(a, b *cluster.LoadReport) bool { return a.LastGroup == b.LastGroup })
+	awaited := !maps.EqualFunc(m.reports, reports, func(a, b *cluster.LoadReport) bool { return a.GroupRecords == b.GroupRecords })
 	m.rates, m.reports = rates, reports
 	m.mu.Unlock()
 	if awaited {
@@ -209,7 +209,7 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 	m.mu.Unlock()
 	state.TopicsAt(loc, func(t *kernel.Topic) {
 		tenant, ok := m.cfg.View.Tenant(t.Tenant)
-		if !ok || t.Kind != kernel.Plain || t.Spread == nil && topology.Pinned(tenant, t) {
+		if !ok || !state.CanLeave(t) || t.Spread == nil && topology.Pinned(tenant, t) {
 			return
 		}
 		kind, _ := t.CountsAs()
@@ -228,7 +228,7 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 	})
 	slots, _ := m.cfg.Sessions.SlotSizes(l)
 	for _, s := range slots {
-		units = append(units, placement.Unit{Kind: placement.Slot, Tenant: s.Tenant, Index: int32(s.Slot), Load: kernel.Load{kernel.LoadSessions: float64(s.Sessions)}})
+		units = append(units, placement.Unit{Kind: placement.Slot, Tenant: s.Tenant, Index: int32(s.Slot), Empty: s.Empty, Load: kernel.Load{kernel.LoadSessions: float64(s.Sessions)}})
 	}
 	return units
 }

@@ -46,15 +46,6 @@ func SetSlots(tenant string, s Slots) catalog.Op {
 // Group returns the data group of a slot.
 func (s Slots) Group(slot int) uint32 { return binary.BigEndian.Uint32(s[slot*slotSize:]) }
 
-// Version returns a number that grows whenever a slot is moved.
-func (s Slots) Version(slot int) uint32 { return binary.BigEndian.Uint32(s[slot*slotSize+4:]) }
-
-// Move sets the data group and the version of a slot.
-func (s Slots) Move(slot int, group, version uint32) {
-	binary.BigEndian.PutUint32(s[slot*slotSize:], group)
-	binary.BigEndian.PutUint32(s[slot*slotSize+4:], version)
-}
-
 // SessionGroup returns the data group that stores the session of a client ID. ok is false before
 // the tenant's first session.
 func (t *Tenant) SessionGroup(clientID string) (_ kernel.Location, ok bool) {

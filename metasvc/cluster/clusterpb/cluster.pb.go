@@ -199,6 +199,7 @@ type Unit struct {
 	Tenant        []byte                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Index         int32                  `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	Load          []float64              `protobuf:"fixed64,5,rep,packed,name=load,proto3" json:"load,omitempty"` // by kernel.LoadKind
+	Empty         []byte                 `protobuf:"bytes,6,opt,name=empty,proto3" json:"empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -264,6 +265,13 @@ func (x *Unit) GetIndex() int32 {
 func (x *Unit) GetLoad() []float64 {
 	if x != nil {
 		return x.Load
+	}
+	return nil
+}
+
+func (x *Unit) GetEmpty() []byte {
+	if x != nil {
+		return x.Empty
 	}
 	return nil
 }
@@ -791,7 +799,7 @@ func (x *Step) GetLoad() []float64 {
 type LoadReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Values        []float64              `protobuf:"fixed64,1,rep,packed,name=values,proto3" json:"values,omitempty"` // by kernel.LoadKind
-	LastGroup     uint32                 `protobuf:"varint,2,opt,name=last_group,json=lastGroup,proto3" json:"last_group,omitempty"`
+	GroupRecords  uint32                 `protobuf:"varint,2,opt,name=group_records,json=groupRecords,proto3" json:"group_records,omitempty"`
 	Vacant        bool                   `protobuf:"varint,3,opt,name=vacant,proto3" json:"vacant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -834,9 +842,9 @@ func (x *LoadReport) GetValues() []float64 {
 	return nil
 }
 
-func (x *LoadReport) GetLastGroup() uint32 {
+func (x *LoadReport) GetGroupRecords() uint32 {
 	if x != nil {
-		return x.LastGroup
+		return x.GroupRecords
 	}
 	return 0
 }
@@ -1768,13 +1776,14 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\fUnitsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\"7\n" +
 	"\bUnitList\x12+\n" +
-	"\x05units\x18\x01 \x03(\v2\x15.trivium.cluster.UnitR\x05units\"r\n" +
+	"\x05units\x18\x01 \x03(\v2\x15.trivium.cluster.UnitR\x05units\"\x88\x01\n" +
 	"\x04Unit\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\fR\x06tenant\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x05R\x05index\x12\x12\n" +
-	"\x04load\x18\x05 \x03(\x01R\x04load\"\"\n" +
+	"\x04load\x18\x05 \x03(\x01R\x04load\x12\x14\n" +
+	"\x05empty\x18\x06 \x01(\fR\x05empty\"\"\n" +
 	"\fProbeRequest\x12\x12\n" +
 	"\x04raft\x18\x01 \x01(\tR\x04raft\"$\n" +
 	"\n" +
@@ -1838,12 +1847,11 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04from\x18\x04 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x05 \x01(\tR\x02to\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\tR\x06leader\x12\x12\n" +
-	"\x04load\x18\a \x03(\x01R\x04load\"[\n" +
+	"\x04load\x18\a \x03(\x01R\x04load\"a\n" +
 	"\n" +
 	"LoadReport\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\x01R\x06values\x12\x1d\n" +
-	"\n" +
-	"last_group\x18\x02 \x01(\rR\tlastGroup\x12\x16\n" +
+	"\x06values\x18\x01 \x03(\x01R\x06values\x12#\n" +
+	"\rgroup_records\x18\x02 \x01(\rR\fgroupRecords\x12\x16\n" +
 	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\xc5\x03\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +

@@ -156,7 +156,6 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		r.Epoch = epoch
 		r.Since = cmp.Or(r.Since, epoch)
 		r.Revision = req.Revision
-		r.SlotVersion = max(r.SlotVersion, r.m.slotVersion(r.name))
 		r.Owner = req.User
 		r.Durable = r.Durable || req.Expiry > 0
 		r.Expiry = int64(r.m.limitExpiry(time.Duration(req.Expiry)))

@@ -18,7 +18,6 @@ const (
 	subscriptionPrefix = "u/"  // tenant, NUL, client ID, NUL, filter
 	expiryPrefix       = "se/" // time, tenant, NUL, client ID
 	willPrefix         = "sw/" // the same
-	releasedPrefix     = "sr/" // tenant
 )
 
 // maxKeyFilter is the longest filter in bytes that is stored in its key. The key of a longer

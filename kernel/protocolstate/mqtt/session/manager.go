@@ -87,14 +87,14 @@ func (s *Service) newManager(ctx context.Context, l *leader.Leader) *manager {
 func (m *manager) run() {
 	defer m.cfg.View.Watch(m.sweeper.watch)()
 	// Writes apply in order, so one more shows that all earlier ones have been applied.
-	if !m.retry(func() error { return m.leader.Put(m.ctx, []kernel.KV{{Key: []byte(sessionPrefix)}}) }) || !m.retry(m.loadReleased) {
+	if !m.retry(func() error { return m.leader.Put(m.ctx, []kernel.KV{{Key: []byte(sessionPrefix)}}) }) {
 		return
 	}
 	go m.every(m.cfg.Limits.SystemInterval, (&statistics{manager: m}).publish)
 	m.sweeper.start()
 	if m.retry(m.countStored) {
 		close(m.counted)
-		m.balanceSlots()
+		m.every(forgetInterval, m.forgetUnused)
 	}
 }
 

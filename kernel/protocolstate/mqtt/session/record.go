@@ -134,7 +134,7 @@ func (r *record) abandoned() bool {
 // of due work.
 func (r *record) outdated() bool {
 	tenantDeleted, ownerDeleted := r.deleted()
-	return r.exists() && (tenantDeleted || r.orphaned() || r.Attachment == nil && (ownerDeleted || r.exceedsMaxExpiry()))
+	return r.exists() && (tenantDeleted || r.Attachment == nil && (ownerDeleted || r.exceedsMaxExpiry()))
 }
 
 func (r *record) exceedsMaxExpiry() bool { return time.Duration(r.Expiry) > r.m.cfg.Limits.Expiry }
@@ -142,7 +142,7 @@ func (r *record) exceedsMaxExpiry() bool { return time.Duration(r.Expiry) > r.m.
 // advance applies the passage of time and the catalog's changes to the record.
 func (r *record) advance() {
 	tenantDeleted, ownerDeleted := r.deleted()
-	if (tenantDeleted || r.orphaned()) && (r.exists() || len(r.Outbox) > 0) {
+	if tenantDeleted && (r.exists() || len(r.Outbox) > 0) {
 		r.Attachment = nil
 		r.Will = nil
 		r.WillAt = 0
@@ -227,7 +227,7 @@ func (r *record) remove() error {
 		return err
 	}
 	grouped := slices.DeleteFunc(slices.Clone(subs), func(s *sessionpb.Subscription) bool { return !s.Grouped })
-	if tenantDeleted, _ := r.deleted(); tenantDeleted || r.orphaned() {
+	if tenantDeleted, _ := r.deleted(); tenantDeleted {
 		grouped = nil // their names may belong to a new tenant or session
 	}
 	if len(grouped)+len(r.Groups) > 0 || r.InboxSubscriptions > smallInbox {

@@ -34,13 +34,12 @@ type sweeper struct {
 	unsettled chan struct{} // a session could not be stored
 	ended     chan struct{} // a process may have ended
 	outdated  chan struct{} // sessions may have lost their owner or tenant, or exceed the maximum expiry
-	groups    chan struct{} // data groups or slots have changed
 }
 
 func newSweeper(m *manager) *sweeper {
 	return &sweeper{
 		m: m, wills: newDueIndex(willPrefix), expiries: newDueIndex(expiryPrefix),
-		unsettled: make(chan struct{}, 1), ended: make(chan struct{}, 1), outdated: make(chan struct{}, 1), groups: make(chan struct{}, 1),
+		unsettled: make(chan struct{}, 1), ended: make(chan struct{}, 1), outdated: make(chan struct{}, 1),
 	}
 }
 
@@ -69,7 +68,6 @@ func (s *sweeper) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if changes == nil {
 		signal(s.ended)
 		signal(s.outdated)
-		signal(s.groups)
 	}
 	for _, op := range changes {
 		switch op := op.(type) {
@@ -81,8 +79,6 @@ func (s *sweeper) watch(_, _ *catalog.State, changes []catalog.Op) {
 			s.dropped(subject{user: op.User})
 		case catalog.DropTenant:
 			s.dropped(subject{tenant: op.Name})
-		case catalog.PutDataGroup:
-			signal(s.groups)
 		}
 	}
 }

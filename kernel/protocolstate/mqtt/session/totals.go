@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
@@ -58,7 +59,6 @@ type tally struct {
 	tenants   map[string]*tenantTally
 	users     map[string]counts
 	processes map[kernel.ProcessID]int64 // attachments
-	released  map[string]*sessionpb.Released
 	memory    *account.Charges
 }
 
@@ -202,6 +202,15 @@ func (m *manager) attachedProcesses() []kernel.ProcessID {
 	m.tallyMu.Lock()
 	defer m.tallyMu.Unlock()
 	return slices.Collect(maps.Keys(m.tally.processes))
+}
+
+// forgetInterval is the time between the calls of forgetUnused.
+const forgetInterval = 10 * time.Second
+
+// forgetUnused frees the counts that are no longer needed.
+func (m *manager) forgetUnused() {
+	m.forgetDeletedTenants()
+	m.forgetEstimates()
 }
 
 // forgetDeletedTenants frees the tallies of deleted tenants that have no records left.

@@ -48,7 +48,6 @@ type Session struct {
 	DetachedAt         int64                  `protobuf:"varint,18,opt,name=detached_at,json=detachedAt,proto3" json:"detached_at,omitempty"`                         // 0 while attached
 	RetryAt            int64                  `protobuf:"varint,19,opt,name=retry_at,json=retryAt,proto3" json:"retry_at,omitempty"`                                  // when the outbox or the cleanup is due
 	Failures           uint32                 `protobuf:"varint,20,opt,name=failures,proto3" json:"failures,omitempty"`                                               // of the oldest message in the outbox
-	SlotVersion        uint32                 `protobuf:"varint,21,opt,name=slot_version,json=slotVersion,proto3" json:"slot_version,omitempty"`                      // at the last attachment
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -223,66 +222,6 @@ func (x *Session) GetFailures() uint32 {
 	return 0
 }
 
-func (x *Session) GetSlotVersion() uint32 {
-	if x != nil {
-		return x.SlotVersion
-	}
-	return 0
-}
-
-// Released lists the slots of a tenant that a data group has given up.
-type Released struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Created       uint64                 `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`                                                                              // the catalog revision that created the tenant
-	Versions      map[uint32]uint32      `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by slot; the group does not serve it at a lower version
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Released) Reset() {
-	*x = Released{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Released) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Released) ProtoMessage() {}
-
-func (x *Released) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Released.ProtoReflect.Descriptor instead.
-func (*Released) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *Released) GetCreated() uint64 {
-	if x != nil {
-		return x.Created
-	}
-	return 0
-}
-
-func (x *Released) GetVersions() map[uint32]uint32 {
-	if x != nil {
-		return x.Versions
-	}
-	return nil
-}
-
 // Attachment identifies one use of a session by a connection.
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -295,7 +234,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[2]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +246,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[2]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +259,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{2}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Attachment) GetConnection() uint64 {
@@ -354,7 +293,7 @@ type Location struct {
 
 func (x *Location) Reset() {
 	*x = Location{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[3]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -366,7 +305,7 @@ func (x *Location) String() string {
 func (*Location) ProtoMessage() {}
 
 func (x *Location) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[3]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -379,7 +318,7 @@ func (x *Location) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Location.ProtoReflect.Descriptor instead.
 func (*Location) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{3}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Location) GetGroup() uint32 {
@@ -413,7 +352,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[4]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -425,7 +364,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[4]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -438,7 +377,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{4}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Subscription) GetFilter() []byte {
@@ -522,7 +461,7 @@ type Will struct {
 
 func (x *Will) Reset() {
 	*x = Will{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[5]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +473,7 @@ func (x *Will) String() string {
 func (*Will) ProtoMessage() {}
 
 func (x *Will) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[5]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +486,7 @@ func (x *Will) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Will.ProtoReflect.Descriptor instead.
 func (*Will) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{5}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Will) GetTopic() []byte {
@@ -633,7 +572,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[6]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +584,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[6]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +597,7 @@ func (x *Message) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Message.ProtoReflect.Descriptor instead.
 func (*Message) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{6}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Message) GetId() uint64 {
@@ -701,7 +640,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[7]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +652,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[7]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +665,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{7}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Holder) GetTenant() []byte {
@@ -766,7 +705,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[8]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -778,7 +717,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[8]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -791,7 +730,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{8}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AttachRequest) GetHolder() *Holder {
@@ -870,7 +809,7 @@ type AttachResponse struct {
 
 func (x *AttachResponse) Reset() {
 	*x = AttachResponse{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[9]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +821,7 @@ func (x *AttachResponse) String() string {
 func (*AttachResponse) ProtoMessage() {}
 
 func (x *AttachResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[9]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +834,7 @@ func (x *AttachResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachResponse.ProtoReflect.Descriptor instead.
 func (*AttachResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{9}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AttachResponse) GetEpoch() uint64 {
@@ -989,7 +928,7 @@ type DetachRequest struct {
 
 func (x *DetachRequest) Reset() {
 	*x = DetachRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[10]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +940,7 @@ func (x *DetachRequest) String() string {
 func (*DetachRequest) ProtoMessage() {}
 
 func (x *DetachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[10]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +953,7 @@ func (x *DetachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetachRequest.ProtoReflect.Descriptor instead.
 func (*DetachRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{10}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DetachRequest) GetHolder() *Holder {
@@ -1069,7 +1008,7 @@ type RenewWillRequest struct {
 
 func (x *RenewWillRequest) Reset() {
 	*x = RenewWillRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[11]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1020,7 @@ func (x *RenewWillRequest) String() string {
 func (*RenewWillRequest) ProtoMessage() {}
 
 func (x *RenewWillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[11]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1033,7 @@ func (x *RenewWillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewWillRequest.ProtoReflect.Descriptor instead.
 func (*RenewWillRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{11}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RenewWillRequest) GetHolder() *Holder {
@@ -1121,7 +1060,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[12]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1072,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[12]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1085,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{12}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SubscribeRequest) GetHolder() *Holder {
@@ -1175,7 +1114,7 @@ type SubscribeResponse struct {
 
 func (x *SubscribeResponse) Reset() {
 	*x = SubscribeResponse{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[13]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1126,7 @@ func (x *SubscribeResponse) String() string {
 func (*SubscribeResponse) ProtoMessage() {}
 
 func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[13]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1200,7 +1139,7 @@ func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeResponse.ProtoReflect.Descriptor instead.
 func (*SubscribeResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{13}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SubscribeResponse) GetErrors() map[uint32]*kernelpb.Error {
@@ -1241,7 +1180,7 @@ type AddGroupRequest struct {
 
 func (x *AddGroupRequest) Reset() {
 	*x = AddGroupRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[14]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1192,7 @@ func (x *AddGroupRequest) String() string {
 func (*AddGroupRequest) ProtoMessage() {}
 
 func (x *AddGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[14]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1205,7 @@ func (x *AddGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroupRequest.ProtoReflect.Descriptor instead.
 func (*AddGroupRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{14}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AddGroupRequest) GetHolder() *Holder {
@@ -1293,7 +1232,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[15]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1244,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[15]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1257,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{15}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -1350,7 +1289,7 @@ type PacketIDRequest struct {
 
 func (x *PacketIDRequest) Reset() {
 	*x = PacketIDRequest{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[16]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1301,7 @@ func (x *PacketIDRequest) String() string {
 func (*PacketIDRequest) ProtoMessage() {}
 
 func (x *PacketIDRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[16]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1314,7 @@ func (x *PacketIDRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PacketIDRequest.ProtoReflect.Descriptor instead.
 func (*PacketIDRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{16}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PacketIDRequest) GetSession() []byte {
@@ -1440,7 +1379,7 @@ type GroupState struct {
 
 func (x *GroupState) Reset() {
 	*x = GroupState{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[17]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1391,7 @@ func (x *GroupState) String() string {
 func (*GroupState) ProtoMessage() {}
 
 func (x *GroupState) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[17]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1404,7 @@ func (x *GroupState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupState.ProtoReflect.Descriptor instead.
 func (*GroupState) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{17}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GroupState) GetGroup() *Location {
@@ -1511,7 +1450,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[18]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1523,7 +1462,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[18]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1536,7 +1475,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{18}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Delivery) GetPacketId() uint32 {
@@ -1590,7 +1529,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[19]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1602,7 +1541,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[19]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1554,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{19}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Query) GetTenant() []byte {
@@ -1640,7 +1579,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[20]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1652,7 +1591,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[20]
+	mi := &file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1665,7 +1604,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{20}
+	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Counts) GetSessions() int64 {
@@ -1714,7 +1653,7 @@ var File_kernel_protocolstate_mqtt_session_sessionpb_session_proto protoreflect.
 
 const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "" +
 	"\n" +
-	"9kernel/protocolstate/mqtt/session/sessionpb/session.proto\x12\x0ftrivium.session\x1a\x1ckernel/kernelpb/kernel.proto\"\xc8\x05\n" +
+	"9kernel/protocolstate/mqtt/session/sessionpb/session.proto\x12\x0ftrivium.session\x1a\x1ckernel/kernelpb/kernel.proto\"\xa5\x05\n" +
 	"\aSession\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x1a\n" +
@@ -1741,14 +1680,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\vdetached_at\x18\x12 \x01(\x03R\n" +
 	"detachedAt\x12\x19\n" +
 	"\bretry_at\x18\x13 \x01(\x03R\aretryAt\x12\x1a\n" +
-	"\bfailures\x18\x14 \x01(\rR\bfailures\x12!\n" +
-	"\fslot_version\x18\x15 \x01(\rR\vslotVersion\"\xa6\x01\n" +
-	"\bReleased\x12\x18\n" +
-	"\acreated\x18\x01 \x01(\x04R\acreated\x12C\n" +
-	"\bversions\x18\x02 \x03(\v2'.trivium.session.Released.VersionsEntryR\bversions\x1a;\n" +
-	"\rVersionsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"T\n" +
+	"\bfailures\x18\x14 \x01(\rR\bfailures\"T\n" +
 	"\n" +
 	"Attachment\x12\x1e\n" +
 	"\n" +
@@ -1913,96 +1845,93 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescGZIP(
 	return file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDescData
 }
 
-var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_goTypes = []any{
 	(*Session)(nil),                    // 0: trivium.session.Session
-	(*Released)(nil),                   // 1: trivium.session.Released
-	(*Attachment)(nil),                 // 2: trivium.session.Attachment
-	(*Location)(nil),                   // 3: trivium.session.Location
-	(*Subscription)(nil),               // 4: trivium.session.Subscription
-	(*Will)(nil),                       // 5: trivium.session.Will
-	(*Message)(nil),                    // 6: trivium.session.Message
-	(*Holder)(nil),                     // 7: trivium.session.Holder
-	(*AttachRequest)(nil),              // 8: trivium.session.AttachRequest
-	(*AttachResponse)(nil),             // 9: trivium.session.AttachResponse
-	(*DetachRequest)(nil),              // 10: trivium.session.DetachRequest
-	(*RenewWillRequest)(nil),           // 11: trivium.session.RenewWillRequest
-	(*SubscribeRequest)(nil),           // 12: trivium.session.SubscribeRequest
-	(*SubscribeResponse)(nil),          // 13: trivium.session.SubscribeResponse
-	(*AddGroupRequest)(nil),            // 14: trivium.session.AddGroupRequest
-	(*UsageRequest)(nil),               // 15: trivium.session.UsageRequest
-	(*PacketIDRequest)(nil),            // 16: trivium.session.PacketIDRequest
-	(*GroupState)(nil),                 // 17: trivium.session.GroupState
-	(*Delivery)(nil),                   // 18: trivium.session.Delivery
-	(*Query)(nil),                      // 19: trivium.session.Query
-	(*Counts)(nil),                     // 20: trivium.session.Counts
-	nil,                                // 21: trivium.session.Released.VersionsEntry
-	nil,                                // 22: trivium.session.SubscribeResponse.ErrorsEntry
-	nil,                                // 23: trivium.session.GroupState.PacketIdsEntry
-	(*kernelpb.Record)(nil),            // 24: trivium.kernel.Record
-	(*kernelpb.ShareGroupAddress)(nil), // 25: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Error)(nil),             // 26: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),             // 27: trivium.kernel.Empty
+	(*Attachment)(nil),                 // 1: trivium.session.Attachment
+	(*Location)(nil),                   // 2: trivium.session.Location
+	(*Subscription)(nil),               // 3: trivium.session.Subscription
+	(*Will)(nil),                       // 4: trivium.session.Will
+	(*Message)(nil),                    // 5: trivium.session.Message
+	(*Holder)(nil),                     // 6: trivium.session.Holder
+	(*AttachRequest)(nil),              // 7: trivium.session.AttachRequest
+	(*AttachResponse)(nil),             // 8: trivium.session.AttachResponse
+	(*DetachRequest)(nil),              // 9: trivium.session.DetachRequest
+	(*RenewWillRequest)(nil),           // 10: trivium.session.RenewWillRequest
+	(*SubscribeRequest)(nil),           // 11: trivium.session.SubscribeRequest
+	(*SubscribeResponse)(nil),          // 12: trivium.session.SubscribeResponse
+	(*AddGroupRequest)(nil),            // 13: trivium.session.AddGroupRequest
+	(*UsageRequest)(nil),               // 14: trivium.session.UsageRequest
+	(*PacketIDRequest)(nil),            // 15: trivium.session.PacketIDRequest
+	(*GroupState)(nil),                 // 16: trivium.session.GroupState
+	(*Delivery)(nil),                   // 17: trivium.session.Delivery
+	(*Query)(nil),                      // 18: trivium.session.Query
+	(*Counts)(nil),                     // 19: trivium.session.Counts
+	nil,                                // 20: trivium.session.SubscribeResponse.ErrorsEntry
+	nil,                                // 21: trivium.session.GroupState.PacketIdsEntry
+	(*kernelpb.Record)(nil),            // 22: trivium.kernel.Record
+	(*kernelpb.ShareGroupAddress)(nil), // 23: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Error)(nil),             // 24: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),             // 25: trivium.kernel.Empty
 }
 var file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_depIdxs = []int32{
-	2,  // 0: trivium.session.Session.attachment:type_name -> trivium.session.Attachment
-	3,  // 1: trivium.session.Session.groups:type_name -> trivium.session.Location
-	5,  // 2: trivium.session.Session.will:type_name -> trivium.session.Will
-	6,  // 3: trivium.session.Session.outbox:type_name -> trivium.session.Message
-	21, // 4: trivium.session.Released.versions:type_name -> trivium.session.Released.VersionsEntry
-	24, // 5: trivium.session.Will.record:type_name -> trivium.kernel.Record
-	5,  // 6: trivium.session.Message.will:type_name -> trivium.session.Will
-	2,  // 7: trivium.session.Holder.attachment:type_name -> trivium.session.Attachment
-	7,  // 8: trivium.session.AttachRequest.holder:type_name -> trivium.session.Holder
-	5,  // 9: trivium.session.AttachRequest.will:type_name -> trivium.session.Will
-	4,  // 10: trivium.session.AttachResponse.subscriptions:type_name -> trivium.session.Subscription
-	17, // 11: trivium.session.AttachResponse.groups:type_name -> trivium.session.GroupState
-	18, // 12: trivium.session.AttachResponse.inbox_deliveries:type_name -> trivium.session.Delivery
-	7,  // 13: trivium.session.DetachRequest.holder:type_name -> trivium.session.Holder
-	7,  // 14: trivium.session.RenewWillRequest.holder:type_name -> trivium.session.Holder
-	7,  // 15: trivium.session.SubscribeRequest.holder:type_name -> trivium.session.Holder
-	4,  // 16: trivium.session.SubscribeRequest.subscriptions:type_name -> trivium.session.Subscription
-	22, // 17: trivium.session.SubscribeResponse.errors:type_name -> trivium.session.SubscribeResponse.ErrorsEntry
-	7,  // 18: trivium.session.AddGroupRequest.holder:type_name -> trivium.session.Holder
-	3,  // 19: trivium.session.AddGroupRequest.group:type_name -> trivium.session.Location
-	18, // 20: trivium.session.PacketIDRequest.reserve:type_name -> trivium.session.Delivery
-	18, // 21: trivium.session.PacketIDRequest.complete:type_name -> trivium.session.Delivery
-	3,  // 22: trivium.session.GroupState.group:type_name -> trivium.session.Location
-	23, // 23: trivium.session.GroupState.packet_ids:type_name -> trivium.session.GroupState.PacketIdsEntry
-	18, // 24: trivium.session.GroupState.deliveries:type_name -> trivium.session.Delivery
-	25, // 25: trivium.session.Delivery.group:type_name -> trivium.kernel.ShareGroupAddress
-	26, // 26: trivium.session.SubscribeResponse.ErrorsEntry.value:type_name -> trivium.kernel.Error
-	8,  // 27: trivium.session.Manager.Attach:input_type -> trivium.session.AttachRequest
-	10, // 28: trivium.session.Manager.Detach:input_type -> trivium.session.DetachRequest
-	12, // 29: trivium.session.Manager.Subscribe:input_type -> trivium.session.SubscribeRequest
-	12, // 30: trivium.session.Manager.Unsubscribe:input_type -> trivium.session.SubscribeRequest
-	14, // 31: trivium.session.Manager.AddGroup:input_type -> trivium.session.AddGroupRequest
-	11, // 32: trivium.session.Manager.RenewWill:input_type -> trivium.session.RenewWillRequest
-	19, // 33: trivium.session.Manager.Count:input_type -> trivium.session.Query
-	15, // 34: trivium.session.Manager.Usage:input_type -> trivium.session.UsageRequest
-	16, // 35: trivium.session.PacketIDs.Fence:input_type -> trivium.session.PacketIDRequest
-	16, // 36: trivium.session.PacketIDs.Update:input_type -> trivium.session.PacketIDRequest
-	16, // 37: trivium.session.PacketIDs.Forget:input_type -> trivium.session.PacketIDRequest
-	2,  // 38: trivium.session.Peer.Disconnect:input_type -> trivium.session.Attachment
-	19, // 39: trivium.session.Peer.Traffic:input_type -> trivium.session.Query
-	9,  // 40: trivium.session.Manager.Attach:output_type -> trivium.session.AttachResponse
-	27, // 41: trivium.session.Manager.Detach:output_type -> trivium.kernel.Empty
-	13, // 42: trivium.session.Manager.Subscribe:output_type -> trivium.session.SubscribeResponse
-	27, // 43: trivium.session.Manager.Unsubscribe:output_type -> trivium.kernel.Empty
-	27, // 44: trivium.session.Manager.AddGroup:output_type -> trivium.kernel.Empty
-	27, // 45: trivium.session.Manager.RenewWill:output_type -> trivium.kernel.Empty
-	20, // 46: trivium.session.Manager.Count:output_type -> trivium.session.Counts
-	20, // 47: trivium.session.Manager.Usage:output_type -> trivium.session.Counts
-	17, // 48: trivium.session.PacketIDs.Fence:output_type -> trivium.session.GroupState
-	17, // 49: trivium.session.PacketIDs.Update:output_type -> trivium.session.GroupState
-	27, // 50: trivium.session.PacketIDs.Forget:output_type -> trivium.kernel.Empty
-	27, // 51: trivium.session.Peer.Disconnect:output_type -> trivium.kernel.Empty
-	20, // 52: trivium.session.Peer.Traffic:output_type -> trivium.session.Counts
-	40, // [40:53] is the sub-list for method output_type
-	27, // [27:40] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	1,  // 0: trivium.session.Session.attachment:type_name -> trivium.session.Attachment
+	2,  // 1: trivium.session.Session.groups:type_name -> trivium.session.Location
+	4,  // 2: trivium.session.Session.will:type_name -> trivium.session.Will
+	5,  // 3: trivium.session.Session.outbox:type_name -> trivium.session.Message
+	22, // 4: trivium.session.Will.record:type_name -> trivium.kernel.Record
+	4,  // 5: trivium.session.Message.will:type_name -> trivium.session.Will
+	1,  // 6: trivium.session.Holder.attachment:type_name -> trivium.session.Attachment
+	6,  // 7: trivium.session.AttachRequest.holder:type_name -> trivium.session.Holder
+	4,  // 8: trivium.session.AttachRequest.will:type_name -> trivium.session.Will
+	3,  // 9: trivium.session.AttachResponse.subscriptions:type_name -> trivium.session.Subscription
+	16, // 10: trivium.session.AttachResponse.groups:type_name -> trivium.session.GroupState
+	17, // 11: trivium.session.AttachResponse.inbox_deliveries:type_name -> trivium.session.Delivery
+	6,  // 12: trivium.session.DetachRequest.holder:type_name -> trivium.session.Holder
+	6,  // 13: trivium.session.RenewWillRequest.holder:type_name -> trivium.session.Holder
+	6,  // 14: trivium.session.SubscribeRequest.holder:type_name -> trivium.session.Holder
+	3,  // 15: trivium.session.SubscribeRequest.subscriptions:type_name -> trivium.session.Subscription
+	20, // 16: trivium.session.SubscribeResponse.errors:type_name -> trivium.session.SubscribeResponse.ErrorsEntry
+	6,  // 17: trivium.session.AddGroupRequest.holder:type_name -> trivium.session.Holder
+	2,  // 18: trivium.session.AddGroupRequest.group:type_name -> trivium.session.Location
+	17, // 19: trivium.session.PacketIDRequest.reserve:type_name -> trivium.session.Delivery
+	17, // 20: trivium.session.PacketIDRequest.complete:type_name -> trivium.session.Delivery
+	2,  // 21: trivium.session.GroupState.group:type_name -> trivium.session.Location
+	21, // 22: trivium.session.GroupState.packet_ids:type_name -> trivium.session.GroupState.PacketIdsEntry
+	17, // 23: trivium.session.GroupState.deliveries:type_name -> trivium.session.Delivery
+	23, // 24: trivium.session.Delivery.group:type_name -> trivium.kernel.ShareGroupAddress
+	24, // 25: trivium.session.SubscribeResponse.ErrorsEntry.value:type_name -> trivium.kernel.Error
+	7,  // 26: trivium.session.Manager.Attach:input_type -> trivium.session.AttachRequest
+	9,  // 27: trivium.session.Manager.Detach:input_type -> trivium.session.DetachRequest
+	11, // 28: trivium.session.Manager.Subscribe:input_type -> trivium.session.SubscribeRequest
+	11, // 29: trivium.session.Manager.Unsubscribe:input_type -> trivium.session.SubscribeRequest
+	13, // 30: trivium.session.Manager.AddGroup:input_type -> trivium.session.AddGroupRequest
+	10, // 31: trivium.session.Manager.RenewWill:input_type -> trivium.session.RenewWillRequest
+	18, // 32: trivium.session.Manager.Count:input_type -> trivium.session.Query
+	14, // 33: trivium.session.Manager.Usage:input_type -> trivium.session.UsageRequest
+	15, // 34: trivium.session.PacketIDs.Fence:input_type -> trivium.session.PacketIDRequest
+	15, // 35: trivium.session.PacketIDs.Update:input_type -> trivium.session.PacketIDRequest
+	15, // 36: trivium.session.PacketIDs.Forget:input_type -> trivium.session.PacketIDRequest
+	1,  // 37: trivium.session.Peer.Disconnect:input_type -> trivium.session.Attachment
+	18, // 38: trivium.session.Peer.Traffic:input_type -> trivium.session.Query
+	8,  // 39: trivium.session.Manager.Attach:output_type -> trivium.session.AttachResponse
+	25, // 40: trivium.session.Manager.Detach:output_type -> trivium.kernel.Empty
+	12, // 41: trivium.session.Manager.Subscribe:output_type -> trivium.session.SubscribeResponse
+	25, // 42: trivium.session.Manager.Unsubscribe:output_type -> trivium.kernel.Empty
+	25, // 43: trivium.session.Manager.AddGroup:output_type -> trivium.kernel.Empty
+	25, // 44: trivium.session.Manager.RenewWill:output_type -> trivium.kernel.Empty
+	19, // 45: trivium.session.Manager.Count:output_type -> trivium.session.Counts
+	19, // 46: trivium.session.Manager.Usage:output_type -> trivium.session.Counts
+	16, // 47: trivium.session.PacketIDs.Fence:output_type -> trivium.session.GroupState
+	16, // 48: trivium.session.PacketIDs.Update:output_type -> trivium.session.GroupState
+	25, // 49: trivium.session.PacketIDs.Forget:output_type -> trivium.kernel.Empty
+	25, // 50: trivium.session.Peer.Disconnect:output_type -> trivium.kernel.Empty
+	19, // 51: trivium.session.Peer.Traffic:output_type -> trivium.session.Counts
+	39, // [39:52] is the sub-list for method output_type
+	26, // [26:39] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_init() }
@@ -2010,14 +1939,14 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_init() {
 	if File_kernel_protocolstate_mqtt_session_sessionpb_session_proto != nil {
 		return
 	}
-	file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[10].OneofWrappers = []any{}
+	file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc), len(file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -1,0 +1,153 @@
+package ledger
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	mqtt311 "github.com/eclipse/paho.mqtt.golang"
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// What a Growth stores on its first node.
+const (
+	growthQueues     = 36
+	growthPartitions = 12
+	growthSessions   = 600
+	growthMessages   = 16 // per queue
+	growthBody       = 128 << 10
+)
+
+// growthTimeout bounds each wait of a Growth.
+const growthTimeout = 5 * time.Minute
+
+// Growth is a cluster that starts as one node with queues, a spread topic and sessions, and changes its
+// size while a ledger runs on that node. The test and the benchmark of growth share it.
+type Growth struct {
+	Cluster *harness.Cluster
+	Ledger  *Ledger
+
+	t testing.TB
+	f *flow // only opens connections
+}
+
+// NodeLoad is what one node leads and stores.
+type NodeLoad struct {
+	Load        struct{ Queues, Partitions, Sessions float64 }
+	StoredBytes float64 `json:"stored_bytes"`
+}
+
+// StartGrowth starts and fills the first node.
+func StartGrowth(t testing.TB) *Growth {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Growing: true})
+	first := c.Nodes[0]
+	g := &Growth{Cluster: c, t: t, f: &flow{t: t, ctx: t.Context(), over: true}}
+	ch := g.f.channel(first.Addresses)
+	for i := range growthQueues {
+		harness.Must(t, declareQuorum(ch, growthQueue(i)))
+	}
+	g.Publish(first, growthMessages)
+	harness.Must(t, first.Put("/api/topics/%2F/clicks", fmt.Sprintf(`{"partitions": %d, "placement": "spread"}`, growthPartitions)))
+	for i := range growthSessions {
+		device, _ := g.connect(first, i)
+		harness.Must(t, g.f.awaitToken(device.Subscribe(fmt.Sprint("devices/", i), 1, nil)))
+		device.Disconnect(10)
+	}
+	g.Ledger = Start(t, Config{Nodes: []harness.Addresses{first.Addresses, first.Addresses}, Timeout: time.Minute})
+	return g
+}
+
+func growthQueue(i int) string { return fmt.Sprint("filled-", i) }
+
+func (g *Growth) connect(n *harness.Node, device int) (_ mqtt311.Client, resumed bool) {
+	options := mqtt311.NewClientOptions().AddBroker("tcp://" + n.MQTT).SetClientID(fmt.Sprint("filled-", device)).SetCleanSession(false)
+	client := mqtt311.NewClient(options.SetUsername(harness.ClusterUser).SetPassword(harness.ClusterPassword).SetAutoReconnect(false))
+	token := client.Connect()
+	harness.Must(g.t, g.f.awaitToken(token))
+	return client, token.(*mqtt311.ConnectToken).SessionPresent()
+}
+
+// Publish sends count confirmed messages to each of the filled queues through a node.
+func (g *Growth) Publish(n *harness.Node, count int) {
+	ch := g.f.channel(n.Addresses)
+	harness.Must(g.t, ch.Confirm(false))
+	for i := range growthQueues {
+		for j := range count {
+			message := amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: strconv.Itoa(j), Body: make([]byte, growthBody)}
+			harness.PublishConfirmed(g.t, ch, "", growthQueue(i), message)
+		}
+	}
+}
+
+// Resize adds nodes or removes the last ones, waits until the cluster is at rest, and returns the loads.
+func (g *Growth) Resize(size int) []NodeLoad {
+	c, first := g.Cluster, g.Cluster.Nodes[0]
+	for len(c.Nodes) < size {
+		c.Add()
+	}
+	for _, n := range slices.Backward(c.Nodes[size:]) {
+		harness.Wait(g.t, growthTimeout, fmt.Sprintf("node %d is removed", n.ID), func() bool {
+			_ = first.RemoveNode(n) // it fails while the move takes long, and after it
+			s, err := first.Status()
+			return err == nil && len(s.Nodes) < n.ID
+		})
+		n.Kill()
+		n.Removed = true
+	}
+	var status struct {
+		Nodes     []NodeLoad
+		Rebalance struct {
+			Active  bool
+			Waiting string
+		}
+	}
+	resting := time.Now()
+	harness.Wait(g.t, growthTimeout, "the cluster is at rest", func() bool {
+		status.Rebalance.Waiting = ""
+		if first.Get("/api/cluster", &status) != nil || status.Rebalance.Active || status.Rebalance.Waiting != "" {
+			resting = time.Now()
+		}
+		return time.Since(resting) > 2*time.Second // the status is that of the balancer's last round
+	})
+	g.Ledger.AwaitProgress()
+	return status.Nodes
+}
+
+// Check fails the test unless the filled queues have their first messages in order, and all sessions exist.
+func (g *Growth) Check(n *harness.Node) {
+	ch := g.f.channel(n.Addresses)
+	for i := range growthQueues {
+		for j := range growthMessages {
+			d, ok, err := ch.Get(growthQueue(i), true)
+			if err != nil || !ok || d.MessageId != strconv.Itoa(j) {
+				g.t.Fatalf("message %d of queue %s: got %q, %v and error %v", j, growthQueue(i), d.MessageId, ok, err)
+			}
+		}
+	}
+	for i := range growthSessions {
+		device, resumed := g.connect(n, i)
+		device.Disconnect(10)
+		if !resumed {
+			g.t.Fatalf("the session of device %d is missing", i)
+		}
+	}
+}
+
+// LargestShares returns the busiest node's part of each kind of load, from 0 to 1.
+func LargestShares(nodes []NodeLoad) map[string]float64 {
+	most, sum := map[string]float64{}, map[string]float64{}
+	for _, n := range nodes {
+		for kind, v := range map[string]float64{"queues": n.Load.Queues, "partitions": n.Load.Partitions, "sessions": n.Load.Sessions, "bytes": n.StoredBytes} {
+			most[kind] = max(most[kind], v)
+			sum[kind] += v
+		}
+	}
+	for kind := range most {
+		most[kind] /= sum[kind]
+	}
+	return most
+}
