@@ -13,14 +13,17 @@ import (
 // mark is 3 s. It then publishes through every node in turn, and reports the busiest node's share of the
 // bytes sent, whose mark is 25 %.
 func BenchmarkGrowth(b *testing.B) {
-	g := ledger.StartGrowth(b)
+	g := ledger.StartGrowth(b, ledger.FullNode)
 	begun := time.Now()
-	g.Resize(3)
-	g.Resize(6)
+	for _, size := range []int{3, 6} {
+		g.Resize(size)
+		g.AwaitRest()
+	}
 	b.ReportMetric(time.Since(begun).Seconds(), "s-to-rest")
 	var longest time.Duration
 	for _, r := range g.Ledger.Finish() {
 		longest = max(longest, r.Longest)
+		b.Logf("%s: longest wait %v", r.Kind, r.Longest.Round(100*time.Millisecond))
 		if len(r.Errors) > 0 || r.Repeats > 0 || r.TimedOut {
 			b.Errorf("%s: got errors %v, %d repeats and timeout %v, want none", r.Kind, r.Errors, r.Repeats, r.TimedOut)
 		}

@@ -74,11 +74,11 @@ func (a *testCluster) inject(n nemesis) {
 		return
 	}
 	begin, before := time.Now(), a.l.work.Counts()
-	a.aim = uint32(a.rng.IntN(a.l.groups + 1))
+	aims := append([]uint32{harness.CatalogGroup}, a.l.groups...)
 	if a.l.unpinned {
-		ids := a.groupIDs()
-		a.aim = ids[a.rng.IntN(len(ids))]
+		aims = a.groupIDs()
 	}
+	a.aim = aims[a.rng.IntN(len(aims))]
 	n.run(a)
 	broken := time.Since(begin)
 	a.waitHealthy()

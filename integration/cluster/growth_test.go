@@ -1,31 +1,117 @@
 package cluster
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ledger"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
+
+// wantEven waits until a cluster is at rest, and checks that no node has more than a part of any kind of load.
+func wantEven(t *testing.T, g *ledger.Growth, most float64) {
+	t.Helper()
+	begun := time.Now()
+	loads := g.AwaitRest()
+	shares := ledger.LargestShares(loads)
+	t.Logf("%d nodes with the data groups %v are at rest after %v; the busiest has %.2f",
+		len(loads), dataGroups(t, g.Cluster.Nodes), time.Since(begun).Round(time.Second), shares)
+	for kind, share := range shares {
+		if share > most {
+			t.Errorf("one of %d nodes has %.0f %% of the %s, want at most %.0f %%; loads: %+v", len(loads), 100*share, kind, 100*most, loads)
+		}
+	}
+}
 
 // One filled node grows to three and six and shrinks to three. Its clients see no error, loss or repeat,
 // and each time the nodes end up with about equal loads.
 func TestFilledNodeGrowsAndShrinks(t *testing.T) {
 	requireNemeses(t)
-	g := ledger.StartGrowth(t)
-	for _, step := range []struct {
-		nodes int
-		most  float64
-	}{{3, 0.5}, {6, 0.25}, {3, 0.5}} {
-		begun := time.Now()
-		shares := ledger.LargestShares(g.Resize(step.nodes))
-		t.Logf("%d nodes are at rest after %v; the busiest has %.2f", step.nodes, time.Since(begun).Round(time.Second), shares)
-		for kind, share := range shares {
-			if share > step.most {
-				t.Errorf("one of %d nodes has %.0f %% of the %s, want at most %.0f %%", step.nodes, 100*share, kind, 100*step.most)
-			}
+	g := ledger.StartGrowth(t, ledger.FullNode)
+	a := &testCluster{t: t, c: g.Cluster}
+	g.Resize(3)
+	wantEven(t, g, 0.5)
+	acrossNodes := a.startLedger(nil)
+	g.Resize(6)
+	wantEven(t, g, 0.25)
+	g.Resize(3)
+	wantEven(t, g, 0.5)
+	a.checkLedger(g.Ledger, true)
+	a.checkLedger(acrossNodes, true)
+	g.Check(g.Cluster.Nodes[1])
+}
+
+// New nodes take over queues, partitions and sessions once balancing is resumed. Pinned queues stay together.
+func TestAddedNodesTakeOverLoad(t *testing.T) {
+	slow.Skip(t)
+	g := ledger.StartGrowth(t, ledger.Fill{Queues: 18, Sessions: 240, Messages: 2, Size: 100})
+	a, first := &testCluster{t: t, c: g.Cluster}, g.Cluster.Nodes[0]
+	harness.Must(t, first.Put("/api/policies/%2F/together", `{"pattern": "^by-policy", "definition": {"data-group": 1}}`))
+	home := amqp.Table{"x-data-group": int32(harness.HomeGroup)}
+	pinned := map[string]amqp.Table{"by-policy-1": nil, "by-policy-2": nil, "by-argument-1": home, "by-argument-2": home}
+	ch := openAMQP(t, first, false).ch
+	for name, arguments := range pinned {
+		_, err := ch.QueueDeclare(name, true, false, false, false, arguments)
+		harness.Must(t, err)
+	}
+
+	wantCommand(t, first, "cluster rebalance --pause", 0, "paused")
+	g.Resize(3)
+	a.waitHealthy()
+	harness.Wait(t, recoveryTimeout, "the plan is known", func() bool {
+		_, code := command(t, first, "cluster rebalance --dry-run")
+		return code == 0
+	})
+	wantCommand(t, first, "cluster rebalance --dry-run", 0, "split data group 4 off data group 1")
+	if groups := dataGroups(t, g.Cluster.Nodes); len(groups) != 3 {
+		t.Errorf("data groups while balancing is paused = %v, want one for each node", groups)
+	}
+
+	wantCommand(t, first, "cluster rebalance --resume", 0, "resumed")
+	wantEven(t, g, 0.5)
+	for name := range pinned {
+		if group := a.queueGroup(name); group != harness.HomeGroup {
+			t.Errorf("the pinned queue %s is in data group %d, want %d", name, group, harness.HomeGroup)
 		}
 	}
-	a := &testCluster{t: t, c: g.Cluster}
 	a.checkLedger(g.Ledger, true)
 	g.Check(g.Cluster.Nodes[1])
+}
+
+// A data group is deleted on all nodes some time after its last queue, and stays deleted.
+func TestEmptyDataGroupIsDeleted(t *testing.T) {
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	first := a.c.Nodes[0]
+	ch := openAMQP(t, first, false).ch
+	harness.Declare(t, ch, "hot")
+	publishBody(t, first, "x", "hot")
+	group, err := first.Isolate("hot")
+	harness.Must(t, err)
+	_, err = ch.QueueDelete("hot", false, false, false)
+	harness.Must(t, err)
+	harness.Wait(t, 2*recoveryTimeout, "no node has the group's directory", func() bool {
+		return !slices.ContainsFunc(a.c.Nodes, func(n *harness.Node) bool {
+			_, err := os.Stat(filepath.Join(n.Dir, fmt.Sprint("group-", group)))
+			return err == nil
+		}) && !slices.Contains(dataGroups(t, a.c.Nodes), group)
+	})
+	for _, n := range a.c.Nodes {
+		n.Kill()
+		harness.Must(t, n.Run())
+	}
+	a.waitHealthy()
+	if groups := dataGroups(t, a.c.Nodes); !slices.Equal(groups, []uint32{1, 2, 3}) {
+		t.Errorf("data groups after restarts = %v, want 1, 2 and 3", groups)
+	}
+	if queues := a.declareSpread(first, "q", 6); len(queues) != 3 {
+		t.Errorf("new queues by data group = %v, want them in three", queues)
+	}
 }

@@ -42,8 +42,8 @@ const pace = 5 * time.Millisecond
 type load struct {
 	t        testing.TB
 	seed     uint64
-	groups   int  // data groups at the start
-	unpinned bool // the queues may leave their data groups
+	groups   []uint32 // data groups at the start
+	unpinned bool     // the queues may leave their data groups
 	work     *history.Topic
 	events   *history.Topic
 	once     *history.Topic
@@ -116,15 +116,20 @@ func publishTo(topics []*history.Topic, payload string, c *client, seq int) func
 	}
 }
 
-// dataGroups returns the number of data groups that the first node knows.
-func dataGroups(t testing.TB, nodes []*harness.Node) int {
+// dataGroups returns the IDs of the data groups that the first node knows.
+func dataGroups(t testing.TB, nodes []*harness.Node) (ids []uint32) {
 	t.Helper()
 	if len(nodes) == 1 {
-		return 1 // it has no cluster API
+		return []uint32{harness.HomeGroup} // it has no cluster API
 	}
 	s, err := nodes[0].Status()
 	harness.Must(t, err)
-	return max(len(s.Groups)-1, 1) // without the catalog
+	for _, g := range s.Groups {
+		if g.Group != harness.CatalogGroup {
+			ids = append(ids, g.Group)
+		}
+	}
+	return ids
 }
 
 // prepare declares the queues and publishes the first lock token. The queues go to the data
@@ -138,7 +143,7 @@ func (l *load) prepare() {
 	next := l.seed
 	declare := func(name, key string, args amqp.Table) {
 		next++
-		all := amqp.Table{"x-data-group": int32(1 + next%uint64(l.groups))}
+		all := amqp.Table{"x-data-group": int32(l.groups[next%uint64(len(l.groups))])}
 		if l.unpinned {
 			clear(all)
 		}

@@ -31,7 +31,6 @@ func storeSession(t *testing.T, n *harness.Node, id string) uint32 {
 func homeClientID(t *testing.T, n *harness.Node, prefix string) string {
 	t.Helper()
 	for {
-		// The probe's session stays, and keeps the slot in its group.
 		probe := harness.Name("probe")
 		if storeSession(t, n, probe) != harness.HomeGroup {
 			continue

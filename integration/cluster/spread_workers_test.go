@@ -39,7 +39,7 @@ type telemetry struct {
 // through a leader kill, and a Kafka consumer replays all of it.
 func TestWorkersShareSpreadTopic(t *testing.T) {
 	slow.Skip(t)
-	for name, placement := range map[string]string{"created spread": "spread"} {
+	for name, placement := range map[string]string{"created spread": "spread", "spread while in use": "single"} {
 		t.Run(name, func(t *testing.T) {
 			s := &telemetry{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true}), shares: map[string]int{}}
 			harness.Must(t, s.c.WaitHealthy(recoveryTimeout))

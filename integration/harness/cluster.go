@@ -30,7 +30,7 @@ type ClusterConfig struct {
 	Faults       bool // run FaultyBinary
 	LoseUnsynced bool // with Faults, a kill discards unsynced writes
 	Guest        bool // guest is the administrator, not ClusterUser; not with Network
-	// DataGroups sets cluster.data_groups; 0 means one per node. With 1, Cluster.Leader
+	// DataGroups sets cluster.data_groups; 0 means at least one per node. With 1, Cluster.Leader
 	// leads every queue, topic and session.
 	DataGroups int
 	// Growing gives a single node a cluster listener, so that others can be added.

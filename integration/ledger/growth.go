@@ -13,26 +13,27 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// What a Growth stores on its first node.
-const (
-	growthQueues     = 36
-	growthPartitions = 12
-	growthSessions   = 600
-	growthMessages   = 16 // per queue
-	growthBody       = 128 << 10
-)
+// Fill is what a Growth stores on its first node, besides a spread topic of 12 partitions.
+type Fill struct {
+	Queues, Sessions int
+	Messages, Size   int // per queue, and bytes per message
+}
+
+// FullNode is the Fill of the long test and the benchmark.
+var FullNode = Fill{Queues: 36, Sessions: 1500, Messages: 32, Size: 128 << 10}
 
 // growthTimeout bounds each wait of a Growth.
 const growthTimeout = 5 * time.Minute
 
 // Growth is a cluster that starts as one node with queues, a spread topic and sessions, and changes its
-// size while a ledger runs on that node. The test and the benchmark of growth share it.
+// size while a ledger runs on that node. The tests and the benchmark of growth share it.
 type Growth struct {
 	Cluster *harness.Cluster
 	Ledger  *Ledger
 
-	t testing.TB
-	f *flow // only opens connections
+	t    testing.TB
+	fill Fill
+	f    *flow // only opens connections
 }
 
 // NodeLoad is what one node leads and stores.
@@ -42,17 +43,17 @@ type NodeLoad struct {
 }
 
 // StartGrowth starts and fills the first node.
-func StartGrowth(t testing.TB) *Growth {
+func StartGrowth(t testing.TB, fill Fill) *Growth {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Growing: true})
 	first := c.Nodes[0]
-	g := &Growth{Cluster: c, t: t, f: &flow{t: t, ctx: t.Context(), over: true}}
+	g := &Growth{Cluster: c, t: t, fill: fill, f: &flow{t: t, ctx: t.Context(), over: true}}
 	ch := g.f.channel(first.Addresses)
-	for i := range growthQueues {
+	for i := range g.fill.Queues {
 		harness.Must(t, declareQuorum(ch, growthQueue(i)))
 	}
-	g.Publish(first, growthMessages)
-	harness.Must(t, first.Put("/api/topics/%2F/clicks", fmt.Sprintf(`{"partitions": %d, "placement": "spread"}`, growthPartitions)))
-	for i := range growthSessions {
+	g.Publish(first, g.fill.Messages)
+	harness.Must(t, first.Put("/api/topics/%2F/clicks", `{"partitions": 12, "placement": "spread"}`))
+	for i := range g.fill.Sessions {
 		device, _ := g.connect(first, i)
 		harness.Must(t, g.f.awaitToken(device.Subscribe(fmt.Sprint("devices/", i), 1, nil)))
 		device.Disconnect(10)
@@ -75,16 +76,16 @@ func (g *Growth) connect(n *harness.Node, device int) (_ mqtt311.Client, resumed
 func (g *Growth) Publish(n *harness.Node, count int) {
 	ch := g.f.channel(n.Addresses)
 	harness.Must(g.t, ch.Confirm(false))
-	for i := range growthQueues {
+	for i := range g.fill.Queues {
 		for j := range count {
-			message := amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: strconv.Itoa(j), Body: make([]byte, growthBody)}
+			message := amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: strconv.Itoa(j), Body: make([]byte, g.fill.Size)}
 			harness.PublishConfirmed(g.t, ch, "", growthQueue(i), message)
 		}
 	}
 }
 
-// Resize adds nodes or removes the last ones, waits until the cluster is at rest, and returns the loads.
-func (g *Growth) Resize(size int) []NodeLoad {
+// Resize adds nodes or removes the last ones.
+func (g *Growth) Resize(size int) {
 	c, first := g.Cluster, g.Cluster.Nodes[0]
 	for len(c.Nodes) < size {
 		c.Add()
@@ -98,6 +99,10 @@ func (g *Growth) Resize(size int) []NodeLoad {
 		n.Kill()
 		n.Removed = true
 	}
+}
+
+// AwaitRest waits until balancing has ended and every flow has made progress. It returns the loads.
+func (g *Growth) AwaitRest() []NodeLoad {
 	var status struct {
 		Nodes     []NodeLoad
 		Rebalance struct {
@@ -108,7 +113,7 @@ func (g *Growth) Resize(size int) []NodeLoad {
 	resting := time.Now()
 	harness.Wait(g.t, growthTimeout, "the cluster is at rest", func() bool {
 		status.Rebalance.Waiting = ""
-		if first.Get("/api/cluster", &status) != nil || status.Rebalance.Active || status.Rebalance.Waiting != "" {
+		if g.Cluster.Nodes[0].Get("/api/cluster", &status) != nil || status.Rebalance.Active || status.Rebalance.Waiting != "" {
 			resting = time.Now()
 		}
 		return time.Since(resting) > 2*time.Second // the status is that of the balancer's last round
@@ -120,15 +125,15 @@ func (g *Growth) Resize(size int) []NodeLoad {
 // Check fails the test unless the filled queues have their first messages in order, and all sessions exist.
 func (g *Growth) Check(n *harness.Node) {
 	ch := g.f.channel(n.Addresses)
-	for i := range growthQueues {
-		for j := range growthMessages {
+	for i := range g.fill.Queues {
+		for j := range g.fill.Messages {
 			d, ok, err := ch.Get(growthQueue(i), true)
 			if err != nil || !ok || d.MessageId != strconv.Itoa(j) {
 				g.t.Fatalf("message %d of queue %s: got %q, %v and error %v", j, growthQueue(i), d.MessageId, ok, err)
 			}
 		}
 	}
-	for i := range growthSessions {
+	for i := range g.fill.Sessions {
 		device, resumed := g.connect(n, i)
 		device.Disconnect(10)
 		if !resumed {
