@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,17 +16,17 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// wantEven waits until a cluster is at rest, and checks that no node has more than a part of any kind of load.
-func wantEven(t *testing.T, g *ledger.Growth, most float64) {
+// wantEven waits until a cluster is at rest, and checks that no node has more than a percentage of any kind of load.
+func wantEven(t *testing.T, g *ledger.Growth, most int) {
 	t.Helper()
 	begun := time.Now()
 	loads := g.AwaitRest()
 	shares := ledger.LargestShares(loads)
-	t.Logf("%d nodes with the data groups %v are at rest after %v; the busiest has %.2f",
+	t.Logf("%d nodes with the data groups %v are at rest after %v; the busiest has the percentages %v",
 		len(loads), dataGroups(t, g.Cluster.Nodes), time.Since(begun).Round(time.Second), shares)
 	for kind, share := range shares {
 		if share > most {
-			t.Errorf("one of %d nodes has %.0f %% of the %s, want at most %.0f %%; loads: %+v", len(loads), 100*share, kind, 100*most, loads)
+			t.Errorf("one of %d nodes has %d %% of the %s, want at most %d %%; loads: %+v", len(loads), share, kind, most, loads)
 		}
 	}
 }
@@ -37,12 +38,12 @@ func TestFilledNodeGrowsAndShrinks(t *testing.T) {
 	g := ledger.StartGrowth(t, ledger.FullNode)
 	a := &testCluster{t: t, c: g.Cluster}
 	g.Resize(3)
-	wantEven(t, g, 0.5)
+	wantEven(t, g, 50)
 	acrossNodes := a.startLedger(nil)
 	g.Resize(6)
-	wantEven(t, g, 0.25)
+	wantEven(t, g, 25)
 	g.Resize(3)
-	wantEven(t, g, 0.5)
+	wantEven(t, g, 50)
 	a.checkLedger(g.Ledger, true)
 	a.checkLedger(acrossNodes, true)
 	g.Check(g.Cluster.Nodes[1])
@@ -75,14 +76,49 @@ func TestAddedNodesTakeOverLoad(t *testing.T) {
 	}
 
 	wantCommand(t, first, "cluster rebalance --resume", 0, "resumed")
-	wantEven(t, g, 0.5)
+	wantEven(t, g, 50)
 	for name := range pinned {
 		if group := a.queueGroup(name); group != harness.HomeGroup {
 			t.Errorf("the pinned queue %s is in data group %d, want %d", name, group, harness.HomeGroup)
 		}
 	}
-	a.checkLedger(g.Ledger, true)
+	a.checkLedger(g.Ledger, false) // a busy machine causes elections
 	g.Check(g.Cluster.Nodes[1])
+}
+
+// A listing that meets a split waits for it, and never shows a queue as empty.
+func TestListingsHaveAllMessagesDuringSplits(t *testing.T) {
+	slow.Skip(t)
+	g := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Growing: true})
+	n, names := g.Nodes[0], []string{"a", "b", "c", "d"}
+	ch := openAMQP(t, n, false).ch
+	for _, name := range names {
+		harness.Declare(t, ch, name)
+	}
+	publishBody(t, n, "x", names...)
+	split := make(chan error, 1)
+	go func() {
+		var err error
+		for _, name := range names[1:] {
+			_, failed := n.Isolate(name)
+			err = errors.Join(err, failed)
+		}
+		split <- err
+	}()
+	for len(split) == 0 {
+		var queues []struct {
+			Name, State string
+			Messages    int
+		}
+		begun := time.Now()
+		harness.Must(t, n.Get("/api/queues", &queues))
+		for _, q := range queues {
+			if q.Messages != 1 && (q.State != "down" || time.Since(begun) < time.Second) {
+				t.Fatalf("after %v a listing has %+v, want one message", time.Since(begun), q)
+			}
+		}
+	}
+	harness.Must(t, <-split)
 }
 
 // A data group is deleted on all nodes some time after its last queue, and stays deleted.

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"testing"
@@ -142,8 +143,8 @@ func (g *Growth) Check(n *harness.Node) {
 	}
 }
 
-// LargestShares returns the busiest node's part of each kind of load, from 0 to 1.
-func LargestShares(nodes []NodeLoad) map[string]float64 {
+// LargestShares returns the busiest node's percentage of each kind of load, rounded up.
+func LargestShares(nodes []NodeLoad) map[string]int {
 	most, sum := map[string]float64{}, map[string]float64{}
 	for _, n := range nodes {
 		for kind, v := range map[string]float64{"queues": n.Load.Queues, "partitions": n.Load.Partitions, "sessions": n.Load.Sessions, "bytes": n.StoredBytes} {
@@ -151,8 +152,9 @@ func LargestShares(nodes []NodeLoad) map[string]float64 {
 			sum[kind] += v
 		}
 	}
+	shares := map[string]int{}
 	for kind := range most {
-		most[kind] /= sum[kind]
+		shares[kind] = int(math.Ceil(100 * most[kind] / sum[kind]))
 	}
-	return most
+	return shares
 }

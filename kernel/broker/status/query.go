@@ -17,8 +17,8 @@ const (
 	// queryTimeout limits the wait for a node that answered its last call.
 	queryTimeout = 3 * time.Second
 	// retryTimeout limits the wait for a node that did not answer its last call or is fenced, and for
-	// a group without a leader. The background poll always waits for queryTimeout, so a slow
-	// node does not stay excluded.
+	// a group without a leader while a node is down. The background poll always waits for queryTimeout,
+	// so a slow node does not stay excluded.
 	retryTimeout = 100 * time.Millisecond
 	// usageTimeout limits the wait of a new connection or channel for the nodes' quota figures.
 	usageTimeout = time.Second
@@ -34,10 +34,35 @@ func (s *Service) WithTimeout(ctx context.Context, loc kernel.Location) (context
 	node, _, _ := s.cfg.Router.Locate(loc)
 	_, failing := s.failing.Load(node)
 	failing = failing || s.cfg.View.State().ProcessFenced(loc.Process)
-	if node == "" || failing && ctx.Value(patientKey{}) == nil {
+	if node == "" && !s.expectsLeader(loc) || failing && ctx.Value(patientKey{}) == nil {
 		return context.WithTimeout(ctx, retryTimeout)
 	}
 	return context.WithTimeout(ctx, queryTimeout)
+}
+
+// expectsLeader reports whether a location without a leader is about to have one, as during a split or a
+// move of its leader.
+func (s *Service) expectsLeader(loc kernel.Location) bool {
+	down := func(n kernel.ClusterNode) bool {
+		return n.State == kernel.NodeUnreachable || n.State == kernel.NodeRefused
+	}
+	return loc.Process == 0 && !slices.ContainsFunc(s.cfg.Node.Nodes(), down)
+}
+
+// acrossSplits calls measure. If a split has meanwhile moved the topic of a row, its former leader may have
+// reported it as empty. It then updates the topic and calls measure again.
+func acrossSplits[T any](s *Service, rows []T, topic func(*T) **kernel.Topic, measure func()) {
+	for moved := true; moved; {
+		measure()
+		moved = false
+		state := s.cfg.View.State()
+		for i := range rows {
+			t := topic(&rows[i])
+			if now, ok := state.TopicByID((*t).ID); ok && (now.Location != (*t).Location || !slices.Equal(now.Spread, (*t).Spread)) {
+				*t, moved = now, true
+			}
+		}
+	}
 }
 
 // call runs one RPC at loc and remembers whether its node answered.

@@ -123,6 +123,10 @@ type shareGroupPart struct {
 
 // MeasureShareGroups sets the Stats of groups, asking their leaders in parallel. detail may be nil.
 func (s *Service) MeasureShareGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
+	acrossSplits(s, groups, func(g *ShareGroup) **kernel.Topic { return &g.Topic }, func() { s.measureShareGroups(ctx, groups, detail) })
+}
+
+func (s *Service) measureShareGroups(ctx context.Context, groups []ShareGroup, detail *statuspb.Detail) {
 	parts := make([]shareGroupPart, 0, len(groups))
 	for i := range groups {
 		for _, loc := range groups[i].Topic.Locations() {

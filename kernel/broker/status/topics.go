@@ -58,6 +58,10 @@ type topicPart struct {
 
 // MeasureTopics sets the Stats of topics, asking their leaders in parallel.
 func (s *Service) MeasureTopics(ctx context.Context, topics []Topic) {
+	acrossSplits(s, topics, func(t *Topic) **kernel.Topic { return &t.Topic }, func() { s.measureTopics(ctx, topics) })
+}
+
+func (s *Service) measureTopics(ctx context.Context, topics []Topic) {
 	parts := make([]topicPart, 0, len(topics))
 	for i := range topics {
 		for _, loc := range topics[i].Locations() {

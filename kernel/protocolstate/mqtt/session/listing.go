@@ -165,11 +165,17 @@ func (l listing) Totals(context.Context, *kernelpb.Empty) (*sessionpb.GroupTotal
 }
 
 // GroupTotals returns the counters of a data group that this node leads, or nil if it has no
-// sessions. The caller owns the result. The cost does not depend on the number of sessions.
+// sessions. The caller owns the result. The cost does not depend on the number of sessions. Early in a
+// term it waits up to countWait for the count, so that a split or a change of the leader shows no drop.
 func (s *Service) GroupTotals(l *leader.Leader) *sessionpb.GroupTotals {
 	m, ok := s.managerOf(l.Location().Group)
 	if !ok || m.leader != l {
 		return nil
+	}
+	select {
+	case <-m.counted:
+	case <-m.impatient:
+	case <-m.ctx.Done():
 	}
 	return m.groupTotals()
 }
