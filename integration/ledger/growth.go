@@ -41,6 +41,7 @@ type Growth struct {
 type NodeLoad struct {
 	Load        struct{ Queues, Partitions, Sessions float64 }
 	StoredBytes float64 `json:"stored_bytes"`
+	Slow        bool    `json:"disk_slow"` // it then leads nothing, as can happen on a busy machine
 }
 
 // StartGrowth starts and fills the first node.
@@ -113,8 +114,10 @@ func (g *Growth) AwaitRest() []NodeLoad {
 	}
 	resting := time.Now()
 	harness.Wait(g.t, growthTimeout, "the cluster is at rest", func() bool {
-		status.Rebalance.Waiting = ""
-		if g.Cluster.Nodes[0].Get("/api/cluster", &status) != nil || status.Rebalance.Active || status.Rebalance.Waiting != "" {
+		status.Nodes, status.Rebalance.Waiting = nil, "" // the response omits what is empty
+		err := g.Cluster.Nodes[0].Get("/api/cluster", &status)
+		slow := slices.ContainsFunc(status.Nodes, func(n NodeLoad) bool { return n.Slow })
+		if err != nil || slow || status.Rebalance.Active || status.Rebalance.Waiting != "" {
 			resting = time.Now()
 		}
 		return time.Since(resting) > 2*time.Second // the status is that of the balancer's last round

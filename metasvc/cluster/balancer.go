@@ -38,6 +38,7 @@ type balancer struct {
 
 	// The goroutine of run owns the rest.
 	members          []string       // Raft IDs at the last round
+	unfit            int            // nodes that had a slow or low disk at the last round
 	moves            map[uint32]int // by group; nil unless a run is in progress
 	objects, traffic time.Time      // since when they are uneven; zero if they are not
 	crowded          int            // Imbalance.Partitions that the last run has left
@@ -78,6 +79,18 @@ func (b *balancer) observeMembers() {
 	}
 }
 
+// observeDisks treats a node whose disk has recovered like a new member, because no load was moved to it.
+func (b *balancer) observeDisks(p *placement.Planner) {
+	unfit := 0
+	for _, n := range p.Nodes {
+		unfit += count(n.Slow || n.Low)
+	}
+	if unfit < b.unfit {
+		b.due.Store(true)
+	}
+	b.unfit = unfit
+}
+
 // follow prepares this node to continue the run of the catalog leader, whose status may be nil.
 func (b *balancer) follow(status *clusterpb.Rebalancing) {
 	if status != nil {
@@ -98,6 +111,7 @@ func (b *balancer) round() error {
 		active := b.moves != nil || b.step != nil || b.due.Load()
 		b.status.Store(&clusterpb.Rebalancing{Active: active, Waiting: waiting, Step: b.step, Steps: b.steps})
 	}()
+	b.observeDisks(p)
 	if p.Idle() { // load that arrives later is not a reason to hurry
 		b.due.Store(false)
 	}
