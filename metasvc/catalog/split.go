@@ -170,8 +170,8 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 		s.splits = s.splits.Delete(numberKey(split.Source))
 	}
 	g := DataGroup{ID: split.Group, Replicas: op.Replicas, Ready: true, Dedicated: split.Dedicated, Epoch: op.Epoch, Source: split.Source}
-	if source, ok := s.DataGroup(split.Source); ok && len(source.Replicas) == 1 && !slices.Contains(g.Replicas, source.Replicas[0]) {
-		g.Replicas = source.Replicas // its node has become a new cluster since the split was logged
+	if source, ok := s.DataGroup(split.Source); ok && s.anyOfFormerCluster(g.Replicas, source) {
+		g.Replicas = source.Replicas
 	}
 	if err := (PutDataGroup{g}).apply(s, res); err != nil {
 		return err
@@ -186,6 +186,13 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 		s.copyInbox(split.Group, c, res)
 	}
 	return nil
+}
+
+// anyOfFormerCluster reports whether ForgetNodes has dropped one of the nodes that have logged a split of source.
+func (s *State) anyOfFormerCluster(replicas []string, source *DataGroup) bool {
+	known := slices.Clone(source.Replicas)
+	s.Nodes(func(n *Node) { known = append(known, n.Raft) })
+	return slices.ContainsFunc(replicas, func(id string) bool { return !slices.Contains(known, id) && !s.Removed(id) })
 }
 
 func (s *State) moveTopic(split *Split, leaving SplitTopic, res *Result) {

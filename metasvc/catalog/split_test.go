@@ -42,7 +42,7 @@ func TestNewClusterDropsARequestedSplitAndTakesOverALoggedOne(t *testing.T) {
 	if _, ok := s.PendingSplit(1); ok {
 		t.Error("the split is pending after ForgetNodes, want it dropped")
 	}
-	s = applyAll(t, s, FinishSplit{Split: split, Replicas: []string{"a", "b", "c"}})
+	s = applyAll(t, s, FinishSplit{Split: split, Replicas: []string{"new", "b", "c"}})
 	if g, _ := s.DataGroup(2); !slices.Equal(g.Replicas, []string{"new"}) {
 		t.Errorf("replicas of the new group: got %v, want those of its source", g.Replicas)
 	}

@@ -11,6 +11,20 @@ import (
 // keySplitTerm holds the term of the checkpoint from which a replica was created by BeginSplit.
 const keySplitTerm = "SplitTerm"
 
+// keyFormerIndex holds the last index of the entries that a former cluster has written.
+const keyFormerIndex = "FormerIndex"
+
+// SetFormerIndex records that a former cluster has written the log up to index.
+func SetFormerIndex(log *wal.Group, index uint64) error {
+	return log.SetUint64([]byte(keyFormerIndex), index)
+}
+
+// FormerIndex returns the index of SetFormerIndex, or 0. The members that entries up to it name are gone.
+func FormerIndex(log *wal.Group) uint64 {
+	index, _ := log.GetUint64([]byte(keyFormerIndex)) // 0 if absent
+	return index
+}
+
 // EncodeServers returns a configuration for checkpoint.Meta.
 func EncodeServers(servers []Server) []byte {
 	return raft.EncodeConfiguration(configurationOf(servers))

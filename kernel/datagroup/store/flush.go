@@ -8,12 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
 // newSnapshotWriter connects a snapshot writer to the group.
 func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.Files) *snapshot.Writer {
 	return snapshot.NewWriter(snapshot.Config{
-		FS: rep.cfg.FS, NodeID: rep.cfg.Raft.NodeID, Create: rep.cfg.CreateReplica,
+		FS: rep.cfg.FS, NodeID: rep.cfg.Raft.NodeID, Create: rep.cfg.CreateReplica, FormerIndex: raftgroup.FormerIndex(rep.cfg.WAL),
 		Machine: rep.fsm, Store: store, Keys: rep.kv, Fetcher: rep.fetcher, FlushBytes: rep.limits.FlushBytes,
 		Metrics: &rep.metrics.snapshotMetrics, Logger: rep.cfg.Logger,
 		Now: rep.clock.mono, Alone: rep.alone, Sending: rep.sent.Any,

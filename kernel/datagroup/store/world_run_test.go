@@ -314,6 +314,9 @@ func (w *world) disturb(n *wnode) {
 			}
 		}
 	case k < 7: // isolate the node
+		if l := n.replica(d); l != nil && w.rng.Intn(2) == 0 { // a leader learns late that it was replaced
+			l.raft.Stall(time.Duration(w.rng.Intn(2000)) * time.Millisecond)
+		}
 		for i := range w.nodes {
 			w.net.Link(n.i, i).Cut, w.net.Link(i, n.i).Cut = true, true
 		}

@@ -181,7 +181,7 @@ func (w *world) newSplit(d *wdata, id uint32) *wsplit {
 // disturbSplit may inject a fault that aims at a split which was just requested from a leader.
 func (w *world) disturbSplit(leader *wlife) {
 	other := w.nodes[(leader.i+1+w.rng.Intn(len(w.nodes)-1))%len(w.nodes)]
-	switch w.rng.Intn(4) {
+	switch w.rng.Intn(3) {
 	case 0: // it misses the split
 		if other.process != nil {
 			other.crash()

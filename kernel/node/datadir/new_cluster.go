@@ -134,6 +134,9 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 	}
 	for _, id := range slices.Sorted(maps.Keys(kept)) {
 		if err == nil {
+			err = raftgroup.SetFormerIndex(w.Group(id), out.Messages[id])
+		}
+		if err == nil {
 			_, err = raftgroup.Isolate(w.Group(id), kept[id], file.RaftID())
 		}
 		if _, known := state.DataGroup(id); err == nil && known {

@@ -40,7 +40,7 @@ func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
 // checkpoint follows, so the split is replayed after a crash unless both are done.
 func (w *Writer) writeSplit(j *Job, meta checkpoint.Meta) error {
 	s := j.split
-	if members := w.membersOf(s); members != nil {
+	if members := w.membersOf(j); members != nil {
 		first := checkpoint.Meta{Index: j.index, Term: meta.Term, Configuration: members, ConfigurationIndex: j.index}
 		err := w.Create(s.Group, func(dir string, log *wal.Group) error {
 			if err := w.writeReplica(j, dir, first); err != nil {
@@ -55,14 +55,13 @@ func (w *Writer) writeSplit(j *Job, meta checkpoint.Meta) error {
 	return w.Keys.Remove(s.Keys, j.index)
 }
 
-// membersOf returns the encoded configuration of the new group, or nil if this node is not in it. A node that
-// has become a new cluster has another ID than in the split, and is the only one left to create the group.
-func (w *Writer) membersOf(s *Split) []byte {
-	switch {
-	case slices.ContainsFunc(s.Members, func(m raftgroup.Server) bool { return m.ID == w.NodeID }):
-		return raftgroup.EncodeServers(s.Members)
-	case w.Alone():
+// membersOf returns the encoded configuration of the new group, or nil if this node is not in it.
+func (w *Writer) membersOf(j *Job) []byte {
+	switch members := j.split.Members; {
+	case j.index <= w.FormerIndex: // only this node is left
 		return raftgroup.SoleConfiguration(w.NodeID)
+	case slices.ContainsFunc(members, func(m raftgroup.Server) bool { return m.ID == w.NodeID }):
+		return raftgroup.EncodeServers(members)
 	}
 	return nil
 }

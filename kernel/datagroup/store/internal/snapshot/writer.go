@@ -44,17 +44,18 @@ type Raft interface {
 // Config connects a Writer to its data group. Raft and Pause may be set after NewWriter,
 // before the first job is queued. Only Pause may stay nil.
 type Config struct {
-	Machine    Machine
-	Raft       Raft
-	Store      *checkpoint.Store
-	FS         vfs.FS
-	NodeID     string // Raft ID
-	Create     CreateFunc
-	Keys       *kvstate.State
-	Fetcher    *repair.Fetcher
-	FlushBytes int64 // log size at which a flush is due
-	Metrics    *Metrics
-	Logger     zerolog.Logger
+	Machine     Machine
+	Raft        Raft
+	Store       *checkpoint.Store
+	FS          vfs.FS
+	NodeID      string // Raft ID
+	Create      CreateFunc
+	FormerIndex uint64 // see raftgroup.FormerIndex
+	Keys        *kvstate.State
+	Fetcher     *repair.Fetcher
+	FlushBytes  int64 // log size at which a flush is due
+	Metrics     *Metrics
+	Logger      zerolog.Logger
 
 	Now           func() int64                      // monotonic nanoseconds
 	Pause         func(time.Duration) bool          // paces compaction; false means the group is stopping
