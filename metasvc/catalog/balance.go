@@ -38,10 +38,10 @@ func (op DropDataGroup) apply(s *State, res *Result) error {
 	return res.changed(PutDataGroup{g})
 }
 
-// NamesDataGroup reports whether a topic, a tenant's home, a session slot or a policy names a data group.
-// FirstDataGroup always counts as named.
+// NamesDataGroup reports whether a topic, a tenant's home, a session slot, a policy or a pending split names
+// a data group. FirstDataGroup always counts as named.
 func (s *State) NamesDataGroup(id uint32) bool {
-	if id == FirstDataGroup || s.HasTopics(id) {
+	if _, splits := s.PendingSplit(id); splits || id == FirstDataGroup || s.HasTopics(id) {
 		return true
 	}
 	named := false

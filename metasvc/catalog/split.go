@@ -51,7 +51,8 @@ type SplitSlots struct {
 }
 
 // BeginSplit asks the leader of a data group to split it. The request cannot be withdrawn. Until
-// FinishSplit, the new group does not exist and nothing has moved.
+// FinishSplit, the new group does not exist and nothing has moved. A plain topic takes the
+// kernel.Linked topic of its name along.
 //
 // It fails with CodePrecondition if the request stems from an outdated state: the source is not
 // ready or has a pending split, Group is not NextDataGroupID, or something listed is not in the
@@ -83,11 +84,34 @@ func (op BeginSplit) apply(s *State, res *Result) error {
 	if err := s.checkSplit(&split); err != nil {
 		return err
 	}
+	split.Topics = s.withLinked(&split)
 	split.Slots = slices.Clone(split.Slots)
 	for i := range split.Slots {
 		split.Slots[i].Created = s.TenantCreated(split.Slots[i].Tenant)
 	}
 	return pendingSplit{split}.apply(s, res)
+}
+
+// withLinked returns the topics of a split, and the partitions of the kernel.Linked topics that go with them.
+func (s *State) withLinked(split *Split) []SplitTopic {
+	at := kernel.Location{Group: split.Source}
+	topics := slices.Clip(split.Topics)
+	for _, leaving := range split.Topics {
+		plain, _ := s.TopicByID(leaving.ID)
+		linked, ok := s.Topic(plain.Tenant, kernel.Linked, plain.Name)
+		if !ok || plain.Kind != kernel.Plain || !linked.StoredAt(at) || split.Lists(linked.ID) {
+			continue
+		}
+		if len(leaving.Partitions) == 0 {
+			topics = append(topics, SplitTopic{ID: linked.ID})
+			continue
+		}
+		partitions := slices.DeleteFunc(linked.PartitionsAt(at), func(i int32) bool { return !leaving.Includes(i) })
+		if linked.Spread != nil && len(partitions) > 0 {
+			topics = append(topics, SplitTopic{ID: linked.ID, Partitions: partitions})
+		}
+	}
+	return topics
 }
 
 func (op pendingSplit) apply(s *State, res *Result) error {

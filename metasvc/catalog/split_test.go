@@ -117,3 +117,19 @@ func TestBeginSplitRefusesWhatCannotLeave(t *testing.T) {
 		}
 	}
 }
+
+func TestLinkedTopicsLeaveWithTheirPlainTopics(t *testing.T) {
+	linkedWhole, linkedSpread := wholeTopic, spreadTopic
+	linkedWhole.ID, linkedWhole.Kind = kernel.TopicID{11}, kernel.Linked
+	linkedSpread.ID, linkedSpread.Kind = kernel.TopicID{12}, kernel.Linked
+	s := applyAll(t, splittable(t), PutTopic{linkedWhole}, PutTopic{linkedSpread},
+		BeginSplit{Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: wholeTopic.ID}, {ID: spreadTopic.ID, Partitions: []int32{1}}}}})
+	pending, _ := s.PendingSplit(1)
+	s = applyAll(t, s, FinishSplit{Split: *pending, Replicas: []string{"a"}})
+	for id, want := range map[kernel.TopicID][]int32{linkedWhole.ID: {0, 1}, linkedSpread.ID: {1}} {
+		topic, _ := s.TopicByID(id)
+		if got := topic.PartitionsAt(kernel.Location{Group: 2}); !slices.Equal(got, want) {
+			t.Errorf("partitions of the linked topic %s in the new group: got %v, want %v", topic.Name, got, want)
+		}
+	}
+}

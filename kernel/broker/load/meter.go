@@ -209,7 +209,7 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 	m.mu.Unlock()
 	state.TopicsAt(loc, func(t *kernel.Topic) {
 		tenant, ok := m.cfg.View.Tenant(t.Tenant)
-		if !ok || !state.CanLeave(t) || t.Spread == nil && topology.Pinned(tenant, t) {
+		if !ok || !leavesAlone(state, t) || t.Spread == nil && topology.Pinned(tenant, t) {
 			return
 		}
 		kind, _ := t.CountsAs()
@@ -231,4 +231,11 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 		units = append(units, placement.Unit{Kind: placement.Slot, Tenant: s.Tenant, Index: int32(s.Slot), Empty: s.Empty, Load: kernel.Load{kernel.LoadSessions: float64(s.Sessions)}})
 	}
 	return units
+}
+
+// leavesAlone reports whether a topic can leave its data group without another one. A linked topic
+// goes with its plain topic.
+func leavesAlone(state *catalog.State, t *kernel.Topic) bool {
+	plain, ok := state.Topic(t.Tenant, kernel.Plain, t.Name)
+	return state.CanLeave(t) && (t.Kind != kernel.Linked || !ok || plain.Location != t.Location)
 }

@@ -71,6 +71,9 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		if err := fn(&ch); err != nil {
 			return err
 		}
+		if err := ch.updateLinked(); err != nil {
+			return err
+		}
 		if err := cmp.Or(ch.unknown, ch.checkSpread()); err != nil {
 			return err
 		}

@@ -139,7 +139,7 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 		if err := checkSpreadTopic(ch.state, ch.tenant.Policies(), t); err != nil {
 			return err
 		}
-		return ch.s.checkSpreadConsumers(ch.ctx, ch.state, t)
+		return ch.s.checkSpreadConsumers(ch.ctx, ch.tx.State, t)
 	case len(t.Locations()) > 1:
 		return kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement,
 			"topic '%s' must keep %s=%s, because its partitions are in several data groups", t.Name, kernel.Placement, kernel.PlacementSpread)

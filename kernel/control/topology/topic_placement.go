@@ -9,11 +9,14 @@ import (
 // locate sets the location of a new topic.
 func (ch *change) locate(t *kernel.Topic) error {
 	switch q := t.Queue; {
+	case t.Kind == kernel.Linked:
+		ch.locateLinked(t)
+		return nil
 	case t.Kind != kernel.Plain:
 		t.Location = ch.tenant.Home()
 		return nil
 	case t.Config.Spreads():
-		ch.s.placer.place(ch.state, t)
+		ch.placePlain(t)
 		return nil
 	case q != nil && q.Exclusive:
 		t.Location.Process = q.Owner.Process()
@@ -25,7 +28,7 @@ func (ch *change) locate(t *kernel.Topic) error {
 	id, err := ch.requestedGroup(t)
 	t.Location.Group = id
 	if id == 0 && err == nil {
-		ch.s.placer.place(ch.state, t)
+		ch.placePlain(t)
 	}
 	return err
 }

@@ -139,7 +139,7 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	loc := topic.LocationOf(part.Index)
 	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, forward: m.Forward, identified: table.RecordsIdentity(topic.Name)}
 	to.alone = p.s.newTarget(loc, table.Revision(), part)
-	for _, t := range p.s.subscriberTargets(table.Revision(), &m) {
+	for _, t := range p.s.subscriberTargets(table.Revision(), &m, part.Index) {
 		if t.location == loc && t.names == nil {
 			to.target.set.Partitions = append(to.target.set.Partitions, t.set.Partitions...)
 		} else {
@@ -149,10 +149,14 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	return to
 }
 
-// subscriberTargets returns the targets of a routing.Table.Subscribers match: the topic of shared MQTT
-// subscriptions, if there is one, and the inboxes.
-func (s *Service) subscriberTargets(revision uint64, m *routing.Match) []target {
-	return s.appendInboxes(s.targets(revision, m.Topics, nil), m.Inboxes, m.Names)
+// subscriberTargets returns the targets of a routing.Table.Subscribers match for a batch of a partition:
+// the topic of shared MQTT subscriptions, if there is one, and the inboxes.
+func (s *Service) subscriberTargets(revision uint64, m *routing.Match, partition int32) (list []target) {
+	for _, t := range m.Topics {
+		index := partition % t.Partitions
+		list = append(list, s.newTarget(t.LocationOf(index), revision, datagroup.Partition{Topic: t.ID, Index: index}))
+	}
+	return s.appendInboxes(list, m.Inboxes, m.Names)
 }
 
 // decompressor decodes Kafka batches.

@@ -61,7 +61,7 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 
 	outcomes := make(chan []kernel.Result, 1)
 	w := appender{stop: ctx.Done(), pacing: InOrder}
-	w.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m), batch, dedup), func(list []kernel.Result) { outcomes <- list })
+	w.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m, partition), batch, dedup), func(list []kernel.Result) { outcomes <- list })
 	var results []kernel.Result
 	select {
 	case results = <-outcomes:
