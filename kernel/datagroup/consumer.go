@@ -2,6 +2,7 @@ package datagroup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -115,7 +116,7 @@ func (m *consumer) attach(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return m.group.errNoLeader()
 		}
-		if !kernel.Unserved(err) && l.ctx.Err() == nil {
+		if !kernel.Unserved(err) && l.ctx.Err() == nil || errors.Is(err, rpc.ErrMoved) && !m.inbox {
 			return err
 		}
 		retry.wait(ctx, l.ctx.Done(), nil)
@@ -138,7 +139,7 @@ func (m *consumer) joinAt(ctx context.Context, l *link) error {
 		return errRecovered
 	}
 	if req.Prepare != nil && !a.acksOnly {
-		if err := req.Prepare(ctx, m.group.loc); err != nil {
+		if err := req.Prepare(ctx, m.currentGroup().loc); err != nil {
 			return err
 		}
 	}

@@ -301,6 +301,9 @@ func (m *consumer) lostInheritedAcks() bool {
 // awaitsMove reports whether a join has failed only because partitions have moved, which the view
 // is about to show. m may be nil.
 func (m *member) awaitsMove(err error) bool {
+	if errors.Is(err, rpc.ErrMoved) {
+		return true
+	}
 	if m == nil || m.location().Process != 0 || kernel.CodeOf(err) != kernel.CodeNotFound && !errors.Is(err, rpc.ErrGone) {
 		return false
 	}

@@ -57,6 +57,17 @@ func (g *group) moved(t *Targets) []part {
 	return p.parts
 }
 
+// MovedTo returns the other data groups to which splits have moved targets that were routed to from. t may
+// be nil.
+func (c *Client) MovedTo(from kernel.Location, t *Targets) (others []kernel.Location) {
+	for _, p := range c.group(from).moved(t) {
+		if p.location != from {
+			others = append(others, p.location)
+		}
+	}
+	return others
+}
+
 // locate computes group.moved for targets that were routed to from.
 func locate(state *catalog.State, from kernel.Location, t *Targets) (parts []part) {
 	locationOf := func(p Partition) kernel.Location {

@@ -57,8 +57,8 @@ func (m *member) location() kernel.Location { return m.consumer.group.loc }
 
 // Join adds a consumer to a share group in every data group of its topic. It is Group.Join, except
 // that the consumer has one credit for all of them, and follows the partitions that are added or
-// move to another group. It cannot fetch or read an inbox. CodeNotFound may also mean that the
-// catalog is about to move a partition.
+// move to another group. It cannot fetch or read an inbox. rpc.ErrMoved, and possibly CodeNotFound,
+// mean that a partition has moved; the caller tries again.
 func (c *Client) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
 	topic, ok := c.cfg.View.State().TopicByID(req.Topic)
 	if !ok {

@@ -1154,7 +1154,8 @@ type MatchInboxRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	Names         []byte                 `protobuf:"bytes,3,opt,name=names,proto3" json:"names,omitempty"` // see datagroup.AppendNames
+	Names         []byte                 `protobuf:"bytes,3,opt,name=names,proto3" json:"names,omitempty"`    // see datagroup.AppendNames
+	Copies        uint32                 `protobuf:"varint,4,opt,name=copies,proto3" json:"copies,omitempty"` // datagroup.Targets.Copies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1208,6 +1209,13 @@ func (x *MatchInboxRequest) GetNames() []byte {
 		return x.Names
 	}
 	return nil
+}
+
+func (x *MatchInboxRequest) GetCopies() uint32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
 }
 
 type MatchInboxResponse struct {
@@ -2221,11 +2229,12 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"partitions\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
 	"\x06record\x18\x03 \x01(\v2\x16.trivium.kernel.RecordR\x06record\x12\x18\n" +
-	"\aretried\x18\x04 \x01(\bR\aretried\"[\n" +
+	"\aretried\x18\x04 \x01(\bR\aretried\"s\n" +
 	"\x11MatchInboxRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
-	"\x05names\x18\x03 \x01(\fR\x05names\".\n" +
+	"\x05names\x18\x03 \x01(\fR\x05names\x12\x16\n" +
+	"\x06copies\x18\x04 \x01(\rR\x06copies\".\n" +
 	"\x12MatchInboxResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\bR\amatched\"\x82\x02\n" +
 	"\x0eOffsetsRequest\x12A\n" +

@@ -236,6 +236,9 @@ func (s service) MatchInbox(ctx context.Context, req *datagrouppb.MatchInboxRequ
 	if err := s.l.sync(ctx, req.Revision, topic); err != nil {
 		return nil, err
 	}
+	if t, ok := s.l.host.cfg.View.State().TopicByID(topic); ok && len(t.Copies) > int(req.Copies) {
+		return &datagrouppb.MatchInboxResponse{Matched: true}, nil // the session may have left in a split
+	}
 	matched, err := s.l.MatchInbox(ctx, topic, names)
 	if err != nil {
 		return nil, err

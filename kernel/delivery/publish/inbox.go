@@ -69,6 +69,7 @@ func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {
 		ask := func() {
 			res, err := s.cfg.Groups.Ops(to.location).MatchInbox(ctx, &datagrouppb.MatchInboxRequest{
 				Topic: to.set.Partitions[0].Topic[:], Revision: to.set.Revision, Names: datagroup.AppendNames(nil, to.names),
+				Copies: uint32(to.set.Copies),
 			})
 			answers <- answer{res.GetMatched(), err}
 		}

@@ -78,6 +78,19 @@ func (p *Publisher) store(to *resolvedRoute, r *kernel.Record, awaitsNodes bool,
 	return nil, nil
 }
 
+// qos2Key is QoS2.Key for an append. If a split has made its route outdated, the append is passed on to
+// other data groups, so the session must know those too. Later splits copy what it has prepared.
+func (p *Publisher) qos2Key(a *Append) (key kernel.IdempotencyKey, skip bool, err error) {
+	inbox := a.names != nil && !a.forLog
+	key, skip, err = p.opt.QoS2.Key(a.location, inbox)
+	for _, loc := range p.s.cfg.Groups.MovedTo(a.location, a.set) {
+		if err == nil {
+			_, _, err = p.opt.QoS2.Key(loc, inbox)
+		}
+	}
+	return key, skip, err
+}
+
 // plan applies the options of the current publish to p.appends. name is the message's topic name.
 // skipped reports whether it left out an append that is already stored.
 func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error) {
@@ -93,7 +106,7 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 	for _, a := range p.appends {
 		id, skip := a.key.ID, false
 		if p.opt.QoS2 != nil {
-			if a.key, skip, err = p.opt.QoS2.Key(a.location, a.names != nil && !a.forLog); err != nil {
+			if a.key, skip, err = p.qos2Key(&a); err != nil {
 				return false, err
 			}
 		}

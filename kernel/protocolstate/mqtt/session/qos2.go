@@ -220,7 +220,7 @@ func (u *use) Key(l kernel.Location, inbox bool) (key kernel.IdempotencyKey, ski
 	if !h.durable || l.Process != 0 {
 		return key, false, nil
 	}
-	if err := u.addGroupFor(l); err != nil {
+	if err := h.addGroup(h.s.ctx, l); err != nil {
 		return key, false, err
 	}
 	i := slices.IndexFunc(u.groups, func(g useGroup) bool { return g.location == l })

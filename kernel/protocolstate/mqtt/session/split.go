@@ -70,23 +70,3 @@ func (q *qos2) noteCopies(l kernel.Location, copies []uint32) bool {
 	q.copies[l] = copies
 	return true
 }
-
-// addGroupFor is Session.addGroup for the target of a publish. If the group is split while the call waits
-// for it, the publish may be passed on to a group without a copy, so that one is added too.
-func (u *use) addGroupFor(l kernel.Location) error {
-	h := u.h
-	before := h.s.cfg.View.State()
-	err := h.addGroup(h.s.ctx, l)
-	after := h.s.cfg.View.State()
-	if err != nil || after.DataGroupRecords() == before.DataGroupRecords() {
-		return err
-	}
-	after.DataGroups(func(g *catalog.DataGroup) {
-		if err == nil && g.Source == l.Group && !before.SplitDone(g.ID) {
-			at := kernel.Location{Group: g.ID}
-			err = h.addGroup(h.s.ctx, at)
-			u.groups = append(u.groups, useGroup{location: at})
-		}
-	})
-	return err
-}
