@@ -39,13 +39,29 @@ type telemetry struct {
 // through a leader kill, and a Kafka consumer replays all of it.
 func TestWorkersShareSpreadTopic(t *testing.T) {
 	slow.Skip(t)
-	for name, placement := range map[string]string{"created spread": "spread", "spread while in use": "single"} {
+	for name, tc := range map[string]struct {
+		placement       string
+		subscribedFirst bool
+	}{
+		"spread while in use":                {placement: "single"},
+		"created spread":                     {placement: "spread"},
+		"subscribed before the topic exists": {placement: "single", subscribedFirst: true},
+	} {
 		t.Run(name, func(t *testing.T) {
+			if tc.subscribedFirst {
+				requireNemeses(t)
+			}
 			s := &telemetry{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true}), shares: map[string]int{}}
 			harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 			api, victim := s.c.Nodes[0].API(), s.c.Nodes[2]
-			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic, map[string]any{"partitions": 12, "placement": placement})
+			if tc.subscribedFirst {
+				s.subscribe()
+			}
+			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic, map[string]any{"partitions": 12, "placement": tc.placement})
 			s.start()
+			if !tc.subscribedFirst {
+				s.subscribe()
+			}
 			s.publishUntil("all protocols get readings", s.allWork)
 
 			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
@@ -64,7 +80,7 @@ func TestWorkersShareSpreadTopic(t *testing.T) {
 	}
 }
 
-// start declares the queue, and connects the publisher and the workers to the first two nodes.
+// start declares the queue, and connects the publisher and the AMQP and Kafka workers to the first node.
 func (s *telemetry) start() {
 	t, nodes := s.t, s.c.Nodes[:2]
 	_, ch := nodes[0].DialAMQP(t)
@@ -81,11 +97,6 @@ func (s *telemetry) start() {
 		}
 	}()
 
-	subscriber := nodes[1].DialMQTT(t, "worker", func(o *mqtt.ClientOptions) { // the readings keep their own topic names
-		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { s.work("mqtt", m.Payload()) })
-	})
-	harness.WaitToken(t, subscriber.Subscribe(telemetryQueue, 1, nil))
-
 	member := nodes[0].DialKafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics(telemetryTopic), kgo.FetchMaxWait(fetchWait*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond))
 	go func() {
 		for t.Context().Err() == nil {
@@ -96,6 +107,14 @@ func (s *telemetry) start() {
 		}
 	}()
 	s.publisher = nodes[0].DialMQTT(t, "devices")
+}
+
+// subscribe connects the MQTT worker to the second node.
+func (s *telemetry) subscribe() {
+	subscriber := s.c.Nodes[1].DialMQTT(s.t, "worker", func(o *mqtt.ClientOptions) { // the readings keep their own topic names
+		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { s.work("mqtt", m.Payload()) })
+	})
+	harness.WaitToken(s.t, subscriber.Subscribe(telemetryQueue, 1, nil))
 }
 
 // work checks a reading before its worker acknowledges it. Only Kafka's deliveries may be repeated,
