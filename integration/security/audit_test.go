@@ -58,6 +58,7 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 	g.Expect(t, 200, "GET", "definitions/%2F", "")
 	anna.Expect(t, 200, "GET", "logs/%2F/orders/messages", "")
 	anna.Expect(t, 200, "GET", "logs/%2F/orders/search?text=card-number", "")
+	anna.Expect(t, 200, "GET", "find/%2F?text=card-number", "")
 	anna.Expect(t, 200, "GET", "mqtt/retained/%2F", "")
 	anna.Expect(t, 200, "POST", "queues/%2F/orders/get", `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`)
 
@@ -76,6 +77,7 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 		{`"export"`, "GET /api/definitions/%2F", `"ok":true`},
 		{`"browse"`, "orders/messages", "anna"},
 		{`"browse"`, "orders/search"},
+		{`"browse"`, "api/find", "anna"},
 		{`"browse"`, "mqtt/retained"},
 		{`"browse"`, "orders/get"},
 	} {

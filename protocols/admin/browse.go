@@ -219,7 +219,7 @@ func (c *call) addStates(b *status.Browser, list []browsedMessage) {
 
 // publisherProtocol infers the protocol over which a message was published.
 func publisherProtocol(v *kernel.View) string {
-	if !v.IsBrokerEncoded() {
+	if _, copied := v.Header(kernel.HeaderFromKafka); copied || !v.IsBrokerEncoded() {
 		return "kafka"
 	}
 	if _, ok := v.Header(kernel.HeaderExchange); ok {

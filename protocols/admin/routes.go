@@ -167,6 +167,7 @@ var consoleResources = []resource{
 	{"logs/{vhost}/{name}", roleManagement, methods{onGet: getLog}},
 	{"logs/{vhost}/{name}/messages", roleManagement, methods{onGet: browseMessages}},
 	{"logs/{vhost}/{name}/search", roleManagement, methods{onGet: searchMessages}},
+	{"find/{vhost}", roleManagement, methods{onGet: findMessages}},
 	{"allowed", roleManagement, methods{onGet: getAllowed}},
 	{"kafka-groups", roleManagement, methods{onGet: listKafkaGroups}},
 	{"kafka-groups/{vhost}", roleManagement, methods{onGet: listKafkaGroups}},

@@ -96,9 +96,8 @@ func (c *call) search(b *status.Browser, limits browseLimits) (*status.SearchRes
 			return nil, badRequest("cursor must be that of a previous search response")
 		}
 	}
-	if !c.s.searches.start(c.user.Name) {
-		c.w.Header().Set("Retry-After", "1")
-		return nil, errTooManySearches
+	if err := c.startSearch(); err != nil {
+		return nil, err
 	}
 	defer c.s.searches.finish(c.user.Name)
 	if err := c.reserve(messagesMemory); err != nil {
@@ -107,10 +106,19 @@ func (c *call) search(b *status.Browser, limits browseLimits) (*status.SearchRes
 	return b.Search(c.r.Context(), query)
 }
 
+// startSearch counts a search of the user. Unless it fails, the caller must call searchLimiter.finish.
+func (c *call) startSearch() error {
+	if !c.s.searches.start(c.user.Name) {
+		c.w.Header().Set("Retry-After", "1")
+		return errTooManySearches
+	}
+	return nil
+}
+
 // parsePredicate reads the conditions of a search from its query parameters.
 func parsePredicate(q url.Values) (spec predicate.Spec, err error) {
 	spec = predicate.Spec{
-		Text: q.Get("text"), IgnoreCase: q.Get("ignore_case") == "true", Key: q.Get("key"),
+		Text: q.Get("text"), IgnoreCase: q.Get("ignore_case") == "true", Key: q.Get("key"), Trace: q.Get("traceparent"),
 		Headers: predicate.ParseConditions(q["header"]), Fields: predicate.ParseConditions(q["field"]),
 	}
 	if spec.Since, err = timeParameter(q, "since"); err != nil {

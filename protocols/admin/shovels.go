@@ -27,7 +27,7 @@ var shovelResources = []resource{
 	{"shovels/vhost/{vhost}/{name}/start", roleManagement, methods{onPost: setShovelStopped(false)}},
 	{"shovels/vhost/{vhost}/{name}/stop", roleManagement, methods{onPost: setShovelStopped(true)}},
 	{"queues/{vhost}/{name}/move", roleManagement, methods{onPost: startMove(false)}},
-	{"queues/{vhost}/{name}/redrive", roleManagement, methods{onPost: startMove(true)}},
+	{"queues/{vhost}/{name}/redrive", roleManagement, methods{onGet: previewRedrive, onPost: startMove(true)}},
 }
 
 // shovelInfo describes a shovel and its progress, with RabbitMQ's names where it has the field.

@@ -88,3 +88,20 @@ func (w *walker) searchRun(b AppendBoundary, time int64) (AppendBoundary, error)
 	b.Next = w.entry.Appended
 	return b, nil
 }
+
+// AppendTime returns when the record at offset was appended, in ms. If that record was removed, the
+// result is that of the next one, or 0 at the end of the partition. It has the errors of Read.
+func (p *Partition) AppendTime(offset int64) (int64, error) {
+	for try := 1; ; try++ {
+		w := walker{p: p, snapshot: p.snapshot()}
+		err := w.seek(offset)
+		switch {
+		case err == nil && w.done:
+			return 0, nil
+		case err == nil:
+			return w.entry.Appended, nil
+		case !stale(err) || try == maxTries:
+			return 0, fmt.Errorf("log: partition %d at offset %d: %w", p.id, offset, err)
+		}
+	}
+}

@@ -62,7 +62,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 	list := []*cobra.Command{
 		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.routeCommand(), a.groupCommand(),
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
-		a.roleCommand(), a.identityCommand(),
+		a.roleCommand(), a.identityCommand(), a.findCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.mqttPermissionCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
 		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
 	}

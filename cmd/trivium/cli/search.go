@@ -27,10 +27,10 @@ const (
 
 // searchFlags are the flags of a search command.
 type searchFlags struct {
-	text, key, since, until, cursor string
-	headers, fields                 []string
-	ignoreCase                      bool
-	limit                           int
+	text, key, trace, since, until, cursor string
+	headers, fields                        []string
+	ignoreCase                             bool
+	limit                                  int
 }
 
 // searchPage is a response of the search API.
@@ -45,13 +45,7 @@ type searchPage struct {
 func (a *app) searchCommand(what, kind string) *cobra.Command {
 	var s searchFlags
 	cmd := a.verb("search NAME [TEXT]", "Find messages in a "+what+" without consuming them", 1, 2, func(c *client, args []string) error {
-		if len(args) == 2 {
-			if s.text != "" {
-				return usage("give the text as an argument or with --text, not both")
-			}
-			s.text = args[1]
-		}
-		query, err := s.query(time.Now())
+		query, err := s.query(args[1:], time.Now())
 		if err != nil {
 			return err
 		}
@@ -59,25 +53,38 @@ func (a *app) searchCommand(what, kind string) *cobra.Command {
 		return a.search(c, a.tenantPath("logs", args[0])+"/search?", query, s.limit)
 	})
 	cmd.Example = fmt.Sprintf("  trivium %[1]s search orders A-1042\n  trivium %[1]s search orders --field customer.id=7 --since 2h -o json > found.json", what)
+	s.register(cmd, "were published")
+	return cmd
+}
+
+// register adds the flags to cmd. event is what the time range applies to.
+func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f := cmd.Flags()
 	f.StringVar(&s.text, "text", "", "`text` in the payload, key or header values")
 	f.BoolVarP(&s.ignoreCase, "ignore-case", "i", false, "ignore the case of the text")
 	f.StringVar(&s.key, "key", "", "record `key` or routing key")
+	f.StringVar(&s.trace, "traceparent", "", "`traceparent` or trace ID; matches all messages of the trace")
 	f.StringArrayVar(&s.headers, "header", nil, "`NAME[=VALUE]` of a header or property; may be repeated")
 	f.StringArrayVar(&s.fields, "field", nil, "`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; may be repeated")
 	f.StringVar(&s.since, "since", "", "earliest `time`, such as 2026-01-31T12:00:00Z, or an age such as 2h")
-	f.StringVar(&s.until, "until", "", "`time` or age before which the messages were published")
+	f.StringVar(&s.until, "until", "", "`time` or age before which the messages "+event)
 	f.IntVar(&s.limit, "limit", 100, "stop after this `number` of matches; 0 for all")
 	f.StringVar(&s.cursor, "cursor", "", "continue an earlier search at this `position`")
-	return cmd
 }
 
-func (s *searchFlags) query(now time.Time) (url.Values, error) {
+// query returns the parameters of the flags, and of the text in args if there is one.
+func (s *searchFlags) query(args []string, now time.Time) (url.Values, error) {
+	if len(args) > 0 {
+		if s.text != "" {
+			return nil, usage("give the text as an argument or with --text, not both")
+		}
+		s.text = args[0]
+	}
 	if s.limit < 0 {
 		return nil, usage("--limit must not be negative")
 	}
 	query := url.Values{
-		"text": {s.text}, "ignore_case": {strconv.FormatBool(s.ignoreCase)}, "key": {s.key},
+		"text": {s.text}, "ignore_case": {strconv.FormatBool(s.ignoreCase)}, "key": {s.key}, "traceparent": {s.trace},
 		"header": s.headers, "field": s.fields, "cursor": {s.cursor},
 	}
 	for name, text := range map[string]string{"since": s.since, "until": s.until} {
@@ -94,12 +101,17 @@ func (s *searchFlags) query(now time.Time) (url.Values, error) {
 	return query, nil
 }
 
-// search prints up to limit matches. After a failure it prints those that it has.
-func (a *app) search(c *client, at string, query url.Values, limit int) error {
+// setTruncate asks for as much of each payload as the output format shows.
+func (a *app) setTruncate(query url.Values) {
 	query.Set("truncate", strconv.Itoa(fullPayloadBytes))
 	if a.format == "table" {
 		query.Set("truncate", strconv.Itoa(tablePayloadBytes))
 	}
+}
+
+// search prints up to limit matches. After a failure it prints those that it has.
+func (a *app) search(c *client, at string, query url.Values, limit int) error {
+	a.setTruncate(query)
 	found, err := c.collectMatches(at, query, limit)
 	if err != nil && len(found) == 0 {
 		return err
@@ -125,8 +137,8 @@ func (c *client) collectMatches(at string, query url.Values, limit int) (found r
 			count = min(count, limit-len(found))
 		}
 		query.Set("count", strconv.Itoa(count))
-		page, err := c.getSearchPage(at + query.Encode())
-		if err != nil {
+		var page searchPage
+		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
 			return found, err
 		}
 		found = append(found, page.Messages...)
@@ -139,18 +151,18 @@ func (c *client) collectMatches(at string, query url.Values, limit int) (found r
 	return found, nil
 }
 
-func (c *client) getSearchPage(at string) (page searchPage, err error) {
+func (c *client) getSearchPage(at string, page any) error {
 	for attempt := 1; ; attempt++ {
-		err = c.get(at, &page)
+		err := c.get(at, page)
 		refused, ok := errors.AsType[*apiError](err)
 		busy := ok && (refused.status == http.StatusServiceUnavailable || refused.status == http.StatusTooManyRequests)
 		if !busy || attempt == searchAttempts {
-			return page, err
+			return err
 		}
 		select {
 		case <-time.After(searchRetryDelay):
 		case <-c.ctx.Done():
-			return page, err
+			return err
 		}
 	}
 }

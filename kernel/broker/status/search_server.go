@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 	"encoding/json"
+	"hash/crc32"
 	"runtime"
 	"time"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
@@ -33,6 +36,8 @@ func newSearchSlots() *semaphore.Weighted {
 // searchServer implements statuspb.SearchServer for one data group.
 type searchServer struct {
 	groups   *datagroup.Client
+	view     *metacache.View
+	leader   *leader.Leader
 	location kernel.Location
 	slots    *semaphore.Weighted // shared by the node's data groups
 }
@@ -57,9 +62,27 @@ func (s *searchServer) Step(ctx context.Context, req *statuspb.StepRequest) (*st
 		Location: s.location, Partition: datagroup.PartitionOf(req.Partition), Revision: req.Revision, Next: req.Offset, End: req.End,
 		Uncached: true, Proceed: func() bool { return step.hasTime(ctx) },
 	}
-	err = s.groups.Scan(ctx, &scan, func(v *kernel.View) bool { return step.examine(ctx, v) })
+	examine := func(v *kernel.View) bool { return step.examine(ctx, v) }
+	if req.Describe == nil {
+		err = s.groups.Scan(ctx, &scan, examine)
+		step.res.Next = scan.Next
+		return step.res, err
+	}
+	d, err := s.newDescriber(req)
+	if err != nil {
+		return nil, err
+	}
+	if scan.Next, scan.End, err = d.offsets(); err != nil {
+		return nil, err
+	}
+	if err := s.groups.Scan(ctx, &scan, examine); err != nil {
+		return nil, err
+	}
 	step.res.Next = scan.Next
-	return step.res, err
+	if scan.Next >= scan.End {
+		step.res.Next = req.End
+	}
+	return step.res, d.describe(step.res.Matches, step.offsets)
 }
 
 // searchStep is the state of one call of Step.
@@ -71,6 +94,7 @@ type searchStep struct {
 	deadline   time.Time // zero until the first check
 	checked    int64     // res.Bytes at the last check
 	matchBytes int
+	offsets    []int64 // of the matches, with req.Describe
 }
 
 // hasTime reports whether the step may continue. The time starts at the first check, so that a
@@ -99,7 +123,12 @@ func (s *searchStep) examine(ctx context.Context, v *kernel.View) bool {
 		cut := *v
 		cut.Value = v.Value[:min(len(v.Value), int(s.req.PayloadBytes))]
 		encoded := cut.AppendWire(make([]byte, 0, cut.WireSize()))
-		res.Matches = append(res.Matches, &statuspb.StepResponse_Match{Record: encoded, PayloadBytes: int64(len(v.Value))})
+		m := &statuspb.StepResponse_Match{Record: encoded, PayloadBytes: int64(len(v.Value))}
+		if s.req.Describe != nil {
+			m.Checksum = crc32.ChecksumIEEE(v.Value)
+			s.offsets = append(s.offsets, v.Offset)
+		}
+		res.Matches = append(res.Matches, m)
 		s.matchBytes += len(encoded)
 	}
 	return true

@@ -5,7 +5,7 @@
 // samples its own counters, so that all nodes report the same rates. A query asks the owners in
 // parallel, waits briefly, and marks what is missing.
 //
-// Nothing here checks permissions, except Browse.
+// Nothing here checks permissions, except Browse and Find.
 package status
 
 import (
@@ -124,7 +124,7 @@ func (s *Service) Close() {
 func (s *Service) open(ctx context.Context, l *leader.Leader) *leaderServer {
 	server, loc := &leaderServer{s: s, l: l}, l.Location()
 	s.cfg.Router.Register(ctx, loc, &statuspb.Leader_ServiceDesc, server)
-	s.cfg.Router.Register(ctx, loc, &statuspb.Search_ServiceDesc, &searchServer{groups: s.cfg.Groups, location: loc, slots: s.searchSlots})
+	s.cfg.Router.Register(ctx, loc, &statuspb.Search_ServiceDesc, &searchServer{groups: s.cfg.Groups, view: s.cfg.View, leader: l, location: loc, slots: s.searchSlots})
 	if loc.Process != 0 {
 		s.cfg.Router.Register(ctx, loc, &statuspb.Process_ServiceDesc, s.process)
 	}

@@ -1,5 +1,5 @@
-// Package predicate selects stored messages by text, key, header, JSON field and time. Search and
-// filtered moves share it. It does no I/O.
+// Package predicate selects stored messages by text, key, trace, header, JSON field and time. Search
+// and filtered moves share it. It does no I/O.
 package predicate
 
 import (
@@ -27,6 +27,8 @@ type Spec struct {
 	IgnoreCase bool `json:"ignore_case,omitempty"`
 	// Key equals the record key or the routing key.
 	Key string `json:"key,omitempty"`
+	// Trace is a W3C traceparent or its trace ID. The traceparent header has the same trace ID.
+	Trace string `json:"trace,omitempty"`
 	// Headers name headers, or properties by their stored names, such as "message-id".
 	Headers []Condition `json:"headers,omitempty"`
 	// Fields name values in a JSON payload by paths such as "order.items.0.sku". The element "*"
@@ -61,7 +63,7 @@ func ParseConditions(texts []string) []Condition {
 
 // IsZero reports whether s has no condition.
 func (s Spec) IsZero() bool {
-	return s.Text == "" && s.Key == "" && len(s.Headers) == 0 && len(s.Fields) == 0 && s.Since == 0 && s.Until == 0
+	return s.Text == "" && s.Key == "" && s.Trace == "" && len(s.Headers) == 0 && len(s.Fields) == 0 && s.Since == 0 && s.Until == 0
 }
 
 func invalid(format string, args ...any) error {
@@ -72,7 +74,7 @@ func (s Spec) validate() error {
 	if s.Until != 0 && s.Until <= s.Since {
 		return invalid("the time range is empty: until must be later than since")
 	}
-	texts := []string{s.Text, s.Key}
+	texts := []string{s.Text, s.Key, s.Trace}
 	for _, conditions := range [][]Condition{s.Headers, s.Fields} {
 		if len(conditions) > maxConditions {
 			return invalid("a filter can have at most %d headers and %d JSON fields", maxConditions, maxConditions)
@@ -99,6 +101,7 @@ func (s Spec) validate() error {
 type Predicate struct {
 	spec   Spec
 	text   []byte
+	trace  []byte
 	fields []field
 	lower  []byte // buffer for IgnoreCase
 }
@@ -111,6 +114,12 @@ func Compile(s Spec) (*Predicate, error) {
 	p := &Predicate{spec: s, text: []byte(s.Text)}
 	if s.IgnoreCase {
 		p.text = appendLower(nil, p.text)
+	}
+	if s.Trace != "" {
+		var err error
+		if p.trace, err = parseTraceID(s.Trace); err != nil {
+			return nil, err
+		}
 	}
 	for _, c := range s.Fields {
 		f, err := compileField(c)
@@ -130,6 +139,9 @@ func (p *Predicate) Match(v *kernel.View) bool {
 		return false
 	}
 	if s.Key != "" && !hasKey(v, s.Key) {
+		return false
+	}
+	if p.trace != nil && !hasTraceID(v, p.trace) {
 		return false
 	}
 	for _, c := range s.Headers {

@@ -31,6 +31,7 @@ type StepRequest struct {
 	Predicate     []byte                      `protobuf:"bytes,5,opt,name=predicate,proto3" json:"predicate,omitempty"` // predicate.Spec as JSON
 	MaxMatches    int32                       `protobuf:"varint,6,opt,name=max_matches,json=maxMatches,proto3" json:"max_matches,omitempty"`
 	PayloadBytes  int32                       `protobuf:"varint,7,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"` // payloads are cut to this length
+	Describe      *Describe                   `protobuf:"bytes,80,opt,name=describe,proto3" json:"describe,omitempty"`                             // asks for the fields of a Match from 80 on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -114,6 +115,167 @@ func (x *StepRequest) GetPayloadBytes() int32 {
 	return 0
 }
 
+func (x *StepRequest) GetDescribe() *Describe {
+	if x != nil {
+		return x.Describe
+	}
+	return nil
+}
+
+// Describe restricts a step to the records that were appended in a range of Unix milliseconds.
+type Describe struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Since         int64                  `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"` // inclusive; 0 is no bound
+	Until         int64                  `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"` // exclusive; 0 is no bound
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Describe) Reset() {
+	*x = Describe{}
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Describe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Describe) ProtoMessage() {}
+
+func (x *Describe) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Describe.ProtoReflect.Descriptor instead.
+func (*Describe) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_search_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Describe) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Describe) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+// RecordState is a leader.RecordState.
+type RecordState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Replay        bool                   `protobuf:"varint,2,opt,name=replay,proto3" json:"replay,omitempty"`
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // sharegroup.RecordState
+	Due           int64                  `protobuf:"varint,4,opt,name=due,proto3" json:"due,omitempty"`    // Unix milliseconds
+	Failures      int32                  `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`
+	Connection    uint64                 `protobuf:"varint,6,opt,name=connection,proto3" json:"connection,omitempty"`
+	Tag           []byte                 `protobuf:"bytes,7,opt,name=tag,proto3" json:"tag,omitempty"`
+	Pull          bool                   `protobuf:"varint,8,opt,name=pull,proto3" json:"pull,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordState) Reset() {
+	*x = RecordState{}
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordState) ProtoMessage() {}
+
+func (x *RecordState) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordState.ProtoReflect.Descriptor instead.
+func (*RecordState) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_search_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RecordState) GetGroup() []byte {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *RecordState) GetReplay() bool {
+	if x != nil {
+		return x.Replay
+	}
+	return false
+}
+
+func (x *RecordState) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *RecordState) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
+}
+
+func (x *RecordState) GetFailures() int32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *RecordState) GetConnection() uint64 {
+	if x != nil {
+		return x.Connection
+	}
+	return 0
+}
+
+func (x *RecordState) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *RecordState) GetPull() bool {
+	if x != nil {
+		return x.Pull
+	}
+	return false
+}
+
 type StepResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Matches       []*StepResponse_Match  `protobuf:"bytes,1,rep,name=matches,proto3" json:"matches,omitempty"`
@@ -126,7 +288,7 @@ type StepResponse struct {
 
 func (x *StepResponse) Reset() {
 	*x = StepResponse{}
-	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[1]
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -138,7 +300,7 @@ func (x *StepResponse) String() string {
 func (*StepResponse) ProtoMessage() {}
 
 func (x *StepResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[1]
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -151,7 +313,7 @@ func (x *StepResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepResponse.ProtoReflect.Descriptor instead.
 func (*StepResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_search_proto_rawDescGZIP(), []int{1}
+	return file_kernel_broker_status_statuspb_search_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StepResponse) GetMatches() []*StepResponse_Match {
@@ -186,13 +348,17 @@ type StepResponse_Match struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Record        []byte                 `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`                                  // see record.View.AppendWire
 	PayloadBytes  int64                  `protobuf:"varint,2,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"` // before it was cut
+	Arrived       int64                  `protobuf:"varint,80,opt,name=arrived,proto3" json:"arrived,omitempty"`                              // when it was appended, in Unix milliseconds; 0 if unknown
+	Checksum      uint32                 `protobuf:"fixed32,81,opt,name=checksum,proto3" json:"checksum,omitempty"`                           // CRC-32 (IEEE) of the whole payload
+	Groups        []*RecordState         `protobuf:"bytes,82,rep,name=groups,proto3" json:"groups,omitempty"`
+	MoreGroups    bool                   `protobuf:"varint,83,opt,name=more_groups,json=moreGroups,proto3" json:"more_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StepResponse_Match) Reset() {
 	*x = StepResponse_Match{}
-	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +370,7 @@ func (x *StepResponse_Match) String() string {
 func (*StepResponse_Match) ProtoMessage() {}
 
 func (x *StepResponse_Match) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_search_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +383,7 @@ func (x *StepResponse_Match) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepResponse_Match.ProtoReflect.Descriptor instead.
 func (*StepResponse_Match) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_search_proto_rawDescGZIP(), []int{1, 0}
+	return file_kernel_broker_status_statuspb_search_proto_rawDescGZIP(), []int{3, 0}
 }
 
 func (x *StepResponse_Match) GetRecord() []byte {
@@ -234,11 +400,39 @@ func (x *StepResponse_Match) GetPayloadBytes() int64 {
 	return 0
 }
 
+func (x *StepResponse_Match) GetArrived() int64 {
+	if x != nil {
+		return x.Arrived
+	}
+	return 0
+}
+
+func (x *StepResponse_Match) GetChecksum() uint32 {
+	if x != nil {
+		return x.Checksum
+	}
+	return 0
+}
+
+func (x *StepResponse_Match) GetGroups() []*RecordState {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *StepResponse_Match) GetMoreGroups() bool {
+	if x != nil {
+		return x.MoreGroups
+	}
+	return false
+}
+
 var File_kernel_broker_status_statuspb_search_proto protoreflect.FileDescriptor
 
 const file_kernel_broker_status_statuspb_search_proto_rawDesc = "" +
 	"\n" +
-	"*kernel/broker/status/statuspb/search.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\"\xf8\x01\n" +
+	"*kernel/broker/status/statuspb/search.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\"\xae\x02\n" +
 	"\vStepRequest\x12?\n" +
 	"\tpartition\x18\x01 \x01(\v2!.trivium.datagroup.TopicPartitionR\tpartition\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x16\n" +
@@ -247,15 +441,35 @@ const file_kernel_broker_status_statuspb_search_proto_rawDesc = "" +
 	"\tpredicate\x18\x05 \x01(\fR\tpredicate\x12\x1f\n" +
 	"\vmax_matches\x18\x06 \x01(\x05R\n" +
 	"maxMatches\x12#\n" +
-	"\rpayload_bytes\x18\a \x01(\x05R\fpayloadBytes\"\xd6\x01\n" +
+	"\rpayload_bytes\x18\a \x01(\x05R\fpayloadBytes\x124\n" +
+	"\bdescribe\x18P \x01(\v2\x18.trivium.status.DescribeR\bdescribe\"6\n" +
+	"\bDescribe\x12\x14\n" +
+	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\xc5\x01\n" +
+	"\vRecordState\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\fR\x05group\x12\x16\n" +
+	"\x06replay\x18\x02 \x01(\bR\x06replay\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x10\n" +
+	"\x03due\x18\x04 \x01(\x03R\x03due\x12\x1a\n" +
+	"\bfailures\x18\x05 \x01(\x05R\bfailures\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x06 \x01(\x04R\n" +
+	"connection\x12\x10\n" +
+	"\x03tag\x18\a \x01(\fR\x03tag\x12\x12\n" +
+	"\x04pull\x18\b \x01(\bR\x04pull\"\xe3\x02\n" +
 	"\fStepResponse\x12<\n" +
 	"\amatches\x18\x01 \x03(\v2\".trivium.status.StepResponse.MatchR\amatches\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x03R\x04next\x12\x18\n" +
 	"\arecords\x18\x03 \x01(\x03R\arecords\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x1aD\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x1a\xd0\x01\n" +
 	"\x05Match\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\x12#\n" +
-	"\rpayload_bytes\x18\x02 \x01(\x03R\fpayloadBytes2K\n" +
+	"\rpayload_bytes\x18\x02 \x01(\x03R\fpayloadBytes\x12\x18\n" +
+	"\aarrived\x18P \x01(\x03R\aarrived\x12\x1a\n" +
+	"\bchecksum\x18Q \x01(\aR\bchecksum\x123\n" +
+	"\x06groups\x18R \x03(\v2\x1b.trivium.status.RecordStateR\x06groups\x12\x1f\n" +
+	"\vmore_groups\x18S \x01(\bR\n" +
+	"moreGroups2K\n" +
 	"\x06Search\x12A\n" +
 	"\x04Step\x12\x1b.trivium.status.StepRequest\x1a\x1c.trivium.status.StepResponseB=Z;github.com/trivium-mq/trivium/kernel/broker/status/statuspbb\x06proto3"
 
@@ -271,23 +485,27 @@ func file_kernel_broker_status_statuspb_search_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_search_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_search_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_kernel_broker_status_statuspb_search_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_kernel_broker_status_statuspb_search_proto_goTypes = []any{
 	(*StepRequest)(nil),                // 0: trivium.status.StepRequest
-	(*StepResponse)(nil),               // 1: trivium.status.StepResponse
-	(*StepResponse_Match)(nil),         // 2: trivium.status.StepResponse.Match
-	(*datagrouppb.TopicPartition)(nil), // 3: trivium.datagroup.TopicPartition
+	(*Describe)(nil),                   // 1: trivium.status.Describe
+	(*RecordState)(nil),                // 2: trivium.status.RecordState
+	(*StepResponse)(nil),               // 3: trivium.status.StepResponse
+	(*StepResponse_Match)(nil),         // 4: trivium.status.StepResponse.Match
+	(*datagrouppb.TopicPartition)(nil), // 5: trivium.datagroup.TopicPartition
 }
 var file_kernel_broker_status_statuspb_search_proto_depIdxs = []int32{
-	3, // 0: trivium.status.StepRequest.partition:type_name -> trivium.datagroup.TopicPartition
-	2, // 1: trivium.status.StepResponse.matches:type_name -> trivium.status.StepResponse.Match
-	0, // 2: trivium.status.Search.Step:input_type -> trivium.status.StepRequest
-	1, // 3: trivium.status.Search.Step:output_type -> trivium.status.StepResponse
-	3, // [3:4] is the sub-list for method output_type
-	2, // [2:3] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 0: trivium.status.StepRequest.partition:type_name -> trivium.datagroup.TopicPartition
+	1, // 1: trivium.status.StepRequest.describe:type_name -> trivium.status.Describe
+	4, // 2: trivium.status.StepResponse.matches:type_name -> trivium.status.StepResponse.Match
+	2, // 3: trivium.status.StepResponse.Match.groups:type_name -> trivium.status.RecordState
+	0, // 4: trivium.status.Search.Step:input_type -> trivium.status.StepRequest
+	3, // 5: trivium.status.Search.Step:output_type -> trivium.status.StepResponse
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_search_proto_init() }
@@ -301,7 +519,7 @@ func file_kernel_broker_status_statuspb_search_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_search_proto_rawDesc), len(file_kernel_broker_status_statuspb_search_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

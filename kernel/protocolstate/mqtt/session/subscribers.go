@@ -41,16 +41,16 @@ func (l listing) Subscribers(ctx context.Context, req *sessionpb.SubscribersRequ
 	if len(req.ClientId) == 0 {
 		levels := strings.SplitN(s.names[0].Name, "/", maxGuessedLevels)
 		for _, level := range slices.DeleteFunc(levels, func(level string) bool { return level == "" }) {
-			if err := s.scan(level); err != nil {
+			if err := s.scan(ctx, level); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return &s.found, s.scan(string(req.ClientId))
+	return &s.found, s.scan(ctx, string(req.ClientId))
 }
 
 // scan examines the subscriptions of a session, or of all if clientID is empty.
-func (s *subscriberSearch) scan(clientID string) error {
+func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 	var matches []*sessionpb.Subscriber
 	err := s.m.inboxes.ScanSubscriptions(inbox.Name{Tenant: string(s.req.Tenant), ClientID: clientID}, func(id string, sub inbox.Subscription) bool {
 		s.scanned++
@@ -74,6 +74,16 @@ func (s *subscriberSearch) scan(clientID string) error {
 		}
 		sub.User = r.Owner
 		sub.Connected = r.Attachment.GetConnection() != 0
+		if s.req.Offset != nil {
+			state, err := s.m.inboxes.RecordState(ctx, r.inbox(), string(sub.Filter), *s.req.Offset)
+			if err != nil {
+				return err
+			}
+			if state == "" {
+				continue
+			}
+			sub.State = string(state)
+		}
 		if r.listed() && !s.found.Add(s.req, sub) {
 			break
 		}

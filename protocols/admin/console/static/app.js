@@ -9,6 +9,7 @@ import { Cluster } from "./pages/cluster.js";
 import { Connection, Connections } from "./pages/connections.js";
 import { Definitions } from "./pages/definitions.js";
 import { Exchange, Exchanges } from "./pages/exchanges.js";
+import { Find } from "./pages/find.js";
 import { KafkaGroup, KafkaGroups } from "./pages/kafka.js";
 import { Queue, Topic } from "./pages/log.js";
 import { Retained, Session, Sessions } from "./pages/mqtt.js";
@@ -33,7 +34,8 @@ const sections = {
     { segment: "queues", title: "Queues", icon: "layers", list: Queues, detail: Queue },
     { segment: "topics", title: "Topics", icon: "scroll-text", list: Topics, detail: Topic },
     { segment: "exchanges", title: "Exchanges", icon: "git-fork", list: Exchanges, detail: Exchange },
-    { segment: "route-test", title: "Route test", icon: "search", list: RouteTest },
+    { segment: "find", title: "Find a message", icon: "search", list: Find },
+    { segment: "route-test", title: "Route test", icon: "play", list: RouteTest },
     { segment: "routes", title: "Routes", icon: "send", list: Routes },
     { segment: "shovels", title: "Shovels", icon: "upload", list: Shovels },
     { segment: "retained", title: "Retained messages", icon: "pin", list: Retained },

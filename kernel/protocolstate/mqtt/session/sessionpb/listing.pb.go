@@ -672,12 +672,14 @@ func (x *TenantTotals) GetUnacked() int64 {
 // SubscribersRequest selects the private subscriptions that match one of the names. Empty fields
 // select all.
 type SubscribersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Names         []*TopicName           `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // at least one
-	User          []byte                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
-	ClientId      []byte                 `protobuf:"bytes,4,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	Limit         uint32                 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Tenant   []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Names    []*TopicName           `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // at least one
+	User     []byte                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	ClientId []byte                 `protobuf:"bytes,4,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	Limit    uint32                 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
+	// A record of the inbox. It selects the subscriptions that are older, and asks for its states.
+	Offset        *int64 `protobuf:"varint,80,opt,name=offset,proto3,oneof" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -743,6 +745,13 @@ func (x *SubscribersRequest) GetClientId() []byte {
 func (x *SubscribersRequest) GetLimit() uint32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *SubscribersRequest) GetOffset() int64 {
+	if x != nil && x.Offset != nil {
+		return *x.Offset
 	}
 	return 0
 }
@@ -860,6 +869,7 @@ type Subscriber struct {
 	Qos           uint32                 `protobuf:"varint,4,opt,name=qos,proto3" json:"qos,omitempty"`
 	Stored        bool                   `protobuf:"varint,5,opt,name=stored,proto3" json:"stored,omitempty"` // in an inbox; otherwise it is fed from memory
 	Connected     bool                   `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
+	State         string                 `protobuf:"bytes,80,opt,name=state,proto3" json:"state,omitempty"` // sharegroup.RecordState of the record at SubscribersRequest.offset
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -936,6 +946,13 @@ func (x *Subscriber) GetConnected() bool {
 	return false
 }
 
+func (x *Subscriber) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
 var File_kernel_protocolstate_mqtt_session_sessionpb_listing_proto protoreflect.FileDescriptor
 
 const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "" +
@@ -1001,13 +1018,15 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "
 	"\tconnected\x18\x03 \x01(\x03R\tconnected\x12$\n" +
 	"\rsubscriptions\x18\x04 \x01(\x03R\rsubscriptions\x12\x14\n" +
 	"\x05ready\x18\x05 \x01(\x03R\x05ready\x12\x18\n" +
-	"\aunacked\x18\x06 \x01(\x03R\aunacked\"\xa5\x01\n" +
+	"\aunacked\x18\x06 \x01(\x03R\aunacked\"\xcd\x01\n" +
 	"\x12SubscribersRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x120\n" +
 	"\x05names\x18\x02 \x03(\v2\x1a.trivium.session.TopicNameR\x05names\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\fR\x04user\x12\x1b\n" +
 	"\tclient_id\x18\x04 \x01(\fR\bclientId\x12\x14\n" +
-	"\x05limit\x18\x05 \x01(\rR\x05limit\"5\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\x12\x1b\n" +
+	"\x06offset\x18P \x01(\x03H\x00R\x06offset\x88\x01\x01B\t\n" +
+	"\a_offset\"5\n" +
 	"\tTopicName\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
 	"\x05plain\x18\x02 \x01(\bR\x05plain\"o\n" +
@@ -1015,7 +1034,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "
 	"\vsubscribers\x18\x01 \x03(\v2\x1b.trivium.session.SubscriberR\vsubscribers\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x02 \x01(\bR\n" +
-	"incomplete\"\x9d\x01\n" +
+	"incomplete\"\xb3\x01\n" +
 	"\n" +
 	"Subscriber\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\fR\bclientId\x12\x12\n" +
@@ -1023,7 +1042,8 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_rawDesc = "
 	"\x06filter\x18\x03 \x01(\fR\x06filter\x12\x10\n" +
 	"\x03qos\x18\x04 \x01(\rR\x03qos\x12\x16\n" +
 	"\x06stored\x18\x05 \x01(\bR\x06stored\x12\x1c\n" +
-	"\tconnected\x18\x06 \x01(\bR\tconnected2\xaf\x02\n" +
+	"\tconnected\x18\x06 \x01(\bR\tconnected\x12\x14\n" +
+	"\x05state\x18P \x01(\tR\x05state2\xaf\x02\n" +
 	"\aListing\x12C\n" +
 	"\x04Scan\x12\x1c.trivium.session.ScanRequest\x1a\x1d.trivium.session.ScanResponse\x12K\n" +
 	"\bDescribe\x12 .trivium.session.DescribeRequest\x1a\x1d.trivium.session.Descriptions\x12=\n" +
@@ -1089,6 +1109,7 @@ func file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_init() {
 		return
 	}
 	file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[0].OneofWrappers = []any{}
+	file_kernel_protocolstate_mqtt_session_sessionpb_listing_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -107,7 +107,7 @@ function Members({ cluster }) {
     { title: "Version", cell: (n) => html`<span class="text-nowrap">${n.version}</span>` },
     hasRole("administrator") && cluster.nodes.length > 1 && {
       cell: (n) => n.removal ? html`<${Button} variant="quiet" onClick=${() => cancelRemoval(n)}>Cancel removal<//>` : html`
-        <${Button} variant="quiet" onClick=${() => drain(n)}>${n.draining ? "Resume" : "Drain"}<//>
+        ${(n.draining || stateTones[n.state] !== "bad") && html`<${Button} variant="quiet" onClick=${() => drain(n)}>${n.draining ? "Resume" : "Drain"}<//>`}
         <${Button} variant="quiet" icon="trash" label="Remove node ${n.name}" onClick=${() => remove(n)} />`,
     },
   ];

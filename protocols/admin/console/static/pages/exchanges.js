@@ -121,17 +121,17 @@ function unbind(b) {
 }
 
 /** Shows the bindings at url, which lead to queue or come from exchange. */
-export function Bindings({ vhost, url, queue, exchange, title = "Bindings" }) {
+export function Bindings({ vhost, url, queue, exchange, readOnly, title = "Bindings" }) {
   const result = useApi(withQuery(url, { page: 1, page_size: maxListedBindings }), 15000);
   const columns = [
     { title: "From", cell: (b) => html`<${Link} to=${["exchanges", vhost, exchangeName(b.source)]}>${exchangeName(b.source)}<//>` },
     { title: "Routing key", cell: (b) => html`<code>${b.routing_key}</code>` },
     { title: "To", cell: (b) => html`<${Link} to=${[pageOf(b.destination_type), vhost, b.destination]}>${b.destination}<//>${b.destination_type === "exchange" && html`<${Muted}> (exchange)<//>`}` },
     { title: "Arguments", cell: (b) => html`<${Pairs} of=${b.arguments} />` },
-    { cell: (b) => b.source && html`<${Allowed} vhost=${vhost} read=${{ exchange: b.source }} write=${{ [b.destination_type]: b.destination }}><${Button} variant="quiet" icon="trash" label="Unbind ${b.destination} from ${b.source}" onClick=${() => unbind(b)} /><//>` },
+    { cell: (b) => b.source && !readOnly && html`<${Allowed} vhost=${vhost} read=${{ exchange: b.source }} write=${{ [b.destination_type]: b.destination }}><${Button} variant="quiet" icon="trash" label="Unbind ${b.destination} from ${b.source}" onClick=${() => unbind(b)} /><//>` },
   ];
   const needs = queue ? { write: { queue }, read: { vhost: "" } } : { write: { vhost: "" }, read: { exchange } };
-  const canBind = queue || (exchange && exchange !== "amq.default");
+  const canBind = !readOnly && (queue || (exchange && exchange !== "amq.default"));
   return html`
     <${Card} title=${title} actions=${canBind && html`<${Allowed} vhost=${vhost} ...${needs}><${Button} icon="plus" onClick=${() => addBinding({ vhost, queue, exchange })}>Add binding<//><//>`}>
       <${Loaded} result=${result}>${({ items, total_count }) => html`
@@ -206,7 +206,7 @@ export function Exchange({ args: [vhost, name] }) {
   });
   const actions = result.data && html`
     <${Button} icon="search" onClick=${() => (location.hash = withQuery(href("route-test"), { vhost, exchange: name }))}>Test a routing key<//>
-    <${Allowed} vhost=${vhost} write=${{ exchange: name }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, exchange: name })}>Publish<//><//>
+    ${!result.data.internal && html`<${Allowed} vhost=${vhost} write=${{ exchange: name }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, exchange: name })}>Publish<//><//>`}
     ${!name.startsWith("amq.") && html`<${Allowed} vhost=${vhost} configure=${{ exchange: name }}><${Button} icon="trash" onClick=${remove}>Delete<//><//>`}`;
   return html`
     <${Page} title=${name} parent=${["Exchanges", "exchanges"]} badges=${result.data && html`<${ExchangeFeatures} exchange=${result.data} />`} actions=${actions}>

@@ -54,7 +54,7 @@ export function KafkaGroup({ args: [vhost, name] }) {
   ];
   return html`
     <${Page} title=${name} parent=${["Kafka groups", "groups"]} badges=${g && html`<${State} group=${g} />`}
-      actions=${g && html`<${Allowed} vhost=${vhost} read=${{ group: name }}><${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//><//>`}>
+      actions=${g?.members === 0 && g.partitions.length > 0 && html`<${Allowed} vhost=${vhost} read=${{ group: name }}><${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//><//>`}>
       <${Loaded} result=${result}>${() => html`
         <${Stats} items=${[["Lag", count(g.lag)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
         <${Card} title="Offsets"><${Table} columns=${partitions} rows=${g.partitions} empty=${html`<${Empty} title="No committed offsets" />`} /><//>

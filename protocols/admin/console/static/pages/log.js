@@ -10,7 +10,7 @@ import { PauseButton, delayedStat, deliveryFacts } from "./delivery.js";
 import { Bindings } from "./exchanges.js";
 import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueHistory, backlogStat } from "./queue-history.js";
-import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
+import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteTopic, hasBacklog, purgeQueue } from "./queues.js";
 import { TopicSettings } from "./topic-settings.js";
 import { MoveActions } from "./shovels.js";
 import { WaitingForTransaction } from "./transactions.js";
@@ -27,8 +27,7 @@ const logLength = (partitions) => sum(partitions, (p) => p.end_offset - p.start_
 export function rewindGroup({ vhost, name, kafka, topic }) {
   openForm({
     title: `Rewind ${name}`,
-    text: "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them."
-      + (kafka ? " Stop the group’s consumers first." : ""),
+    text: "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them.",
     action: "Rewind",
     danger: true,
     fields: [
@@ -63,9 +62,10 @@ function ConsumerRow({ consumer: c }) {
     </tr>`;
 }
 
-function GroupRows({ log, group }) {
+function GroupRows({ log, group, exclusive }) {
   const { partitions, kind } = group;
   const page = { kafka: ["groups", log.vhost, group.name], share: ["queues", log.vhost, group.name], route: ["routes"] }[kind];
+  const rewindable = !exclusive && logLength(partitions) > 0 && (kind === "kafka" ? group.members === 0 : kind === "queue" || kind === "share");
   const hidden = group.members - group.consumers.length;
   return html`
     <tbody>
@@ -84,7 +84,7 @@ function GroupRows({ log, group }) {
         <td class="text-end lag"><strong>${count(partitions.length ? group.lag : null)}</strong></td>
         <td class="text-end">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
         <td class="text-end">
-          ${!["replay", "route"].includes(kind) && html`
+          ${rewindable && html`
             <${Allowed} vhost=${log.vhost} ...${kind === "kafka" ? { read: { group: group.name, topic: log.name } } : { read: { queue: group.name }, configure: { queue: group.name } }}>
               <${Button} icon="rewind" label="Rewind ${group.name}"
                 onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>
@@ -95,7 +95,7 @@ function GroupRows({ log, group }) {
     </tbody>`;
 }
 
-function Groups({ log }) {
+function Groups({ log, exclusive }) {
   const legend = html`
     <ul class="legend p-0">
       <li><i class="done" />Consumed</li><li><i class="unacked" />Unacknowledged</li><li><i class="waiting" />Waiting</li>
@@ -112,7 +112,7 @@ function Groups({ log }) {
                 <th class="text-end">Unacked</th><th><span class="visually-hidden">Actions</span></th>
               </tr>
             </thead>
-            ${groups.map((group) => html`<${GroupRows} key=${groupKey(group)} log=${log} group=${group} />`)}
+            ${groups.map((group) => html`<${GroupRows} key=${groupKey(group)} log=${log} group=${group} exclusive=${exclusive} />`)}
           </table>
         </div>`}
       ${log.omitted_groups > 0 && html`<div class="card-footer">${plural(log.omitted_groups, "more group")} not shown</div>`}
@@ -185,14 +185,16 @@ function LogPage({ vhost, name, kind, parent }) {
   const unacked = ownGroup?.messages_unacknowledged ?? queue?.messages_unacknowledged;
   const ready = ownGroup ? Math.max(ownGroup.lag - unacked - (queue?.messages_delayed ?? 0), 0) : queue?.messages_ready;
   const points = useSamples(log, sampleLog);
-  const readable = useAllowed({ vhost, read: log && (log.kind === "filter" ? { mqtt: log.name } : { topic: log.name }) });
+  const exclusive = Boolean(queue?.exclusive); // only its own connection may read or change it
+  const readable = useAllowed({ vhost, read: log && (log.kind === "filter" ? { mqtt: log.name } : { topic: log.name }) }) && !exclusive;
+  const backlog = hasDepth && hasBacklog({ ...queue, messages_ready: ready });
 
   const actions = log && html`
     ${log.kind === "plain" && html`<${Allowed} vhost=${vhost} write=${{ exchange: "amq.default" }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//><//>`}
-    ${hasDepth && html`<${Allowed} vhost=${vhost} configure=${{ queue: name }}><${PauseButton} queue=${queue} /><//>`}
-    ${hasDepth && html`<${MoveActions} queue=${queue} />`}
-    ${hasDepth && html`<${Allowed} vhost=${vhost} read=${{ queue: name }}><${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//><//>`}
-    ${(queue || log.kind === "plain") && html`<${Allowed} vhost=${vhost} configure=${queue ? { queue: name } : { topic: name }}><${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//><//>`}`;
+    ${hasDepth && !exclusive && html`<${Allowed} vhost=${vhost} configure=${{ queue: name }}><${PauseButton} queue=${queue} /><//>`}
+    ${backlog && html`<${MoveActions} queue=${queue} />`}
+    ${backlog && html`<${Allowed} vhost=${vhost} read=${{ queue: name }}><${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//><//>`}
+    ${(queue ? !exclusive : log.kind === "plain" && !log.queue) && html`<${Allowed} vhost=${vhost} configure=${queue ? { queue: name } : { topic: name }}><${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//><//>`}`;
   const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>
     ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">${log.placement ?? `leader ${log.leader}`}<//>`}`;
   return html`
@@ -209,10 +211,10 @@ function LogPage({ vhost, name, kind, parent }) {
           ["Messages in log", count(log.messages), `retention: ${retention(log).toLowerCase()}`],
         ]} />
         <${Tabs} tabs=${{
-          consumers: ["Consumers", () => html`<${Groups} log=${log} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`],
-          messages: ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
+          consumers: ["Consumers", () => html`<${Groups} log=${log} exclusive=${exclusive} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`],
+          messages: readable && ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
           search: readable && ["Search", () => html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} />`],
-          bindings: queue && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url="${queueURL}/bindings" queue=${name} />`],
+          bindings: queue && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url="${queueURL}/bindings" queue=${name} readOnly=${exclusive} />`],
           settings: ["Settings", () => html`<${Settings} log=${log} queue=${queue} /><${TopicSettings} log=${log} />`],
         }} />`}
       <//>

@@ -75,12 +75,12 @@ export function ExpandableRow({ label, columns, details, children }) {
     ${open && html`<tr class="details"><td colspan=${columns}>${details()}</td></tr>`}`;
 }
 
-function MessageRow({ message: m, showPartition, showState }) {
+/** The payload, properties and dead-letter history of a message. */
+export function MessageDetails({ message: m }) {
   const { headers = {}, ...properties } = m.properties;
-  const state = states[m.state];
   const deaths = isDeathHistory(headers["x-death"]) && headers["x-death"];
   const inHistory = (name) => deaths && /^x-(death|(first|last)-death-(queue|reason|exchange))$/.test(name);
-  const details = () => html`
+  return html`
     <div class="message">
       <${Payload} message=${m} />
       <${Facts} items=${[
@@ -93,6 +93,11 @@ function MessageRow({ message: m, showPartition, showState }) {
       ]} />
     </div>
     ${deaths && html`<${DeathHistory} deaths=${deaths} />`}`;
+}
+
+function MessageRow({ message: m, showPartition, showState }) {
+  const state = states[m.state];
+  const details = () => html`<${MessageDetails} message=${m} />`;
   return html`
     <${ExpandableRow} label="${showPartition ? `${m.partition} : ` : ""}${count(m.offset)}" columns=${showState ? 7 : 6} details=${details}>
       <td class="text-nowrap"><${Muted}>${dateTime(m.timestamp)}<//></td>

@@ -28,6 +28,14 @@ function createQueue() {
   });
 }
 
+/**
+ * Reports whether a queue has messages that can be purged or moved; those of an exclusive one belong to its connection.
+ * A busy queue counts, so that its buttons do not come and go.
+ */
+export const hasBacklog = (queue) =>
+  !queue.exclusive && queue.type !== "stream"
+  && (queue.messages_ready > 0 || queue.messages_delayed > 0 || queue.message_stats?.publish_details?.rate > 0);
+
 export function purgeQueue({ vhost, name, messages_ready, messages_delayed }) {
   confirm({
     title: `Purge ${name}?`,
@@ -92,8 +100,8 @@ export function Queues() {
     numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate),
     {
       cell: (q) => html`
-        ${q.type !== "stream" && html`<${Allowed} vhost=${q.vhost} read=${{ queue: q.name }}><${Button} variant="quiet" icon="eraser" label="Purge ${q.name}" onClick=${() => purgeQueue(q)} /><//>`}
-        <${Allowed} vhost=${q.vhost} configure=${{ queue: q.name }}><${Button} variant="quiet" icon="trash" label="Delete ${q.name}" onClick=${() => deleteQueue(q)} /><//>`,
+        ${hasBacklog(q) && html`<${Allowed} vhost=${q.vhost} read=${{ queue: q.name }}><${Button} variant="quiet" icon="eraser" label="Purge ${q.name}" onClick=${() => purgeQueue(q)} /><//>`}
+        ${!q.exclusive && html`<${Allowed} vhost=${q.vhost} configure=${{ queue: q.name }}><${Button} variant="quiet" icon="trash" label="Delete ${q.name}" onClick=${() => deleteQueue(q)} /><//>`}`,
     },
   ];
   return html`

@@ -25,8 +25,8 @@ function conditionsOf(form) {
   return { ...values, since: time(values.since), until: time(values.until), ignore_case: !form.querySelector("[type=checkbox]").checked };
 }
 
-/** Returns [search, run, stop]. search is {conditions, messages, cursor, position, total, running, done, error}, or null. */
-function useSearch(url) {
+/** Returns [search, run, stop]. search is {conditions, messages, skipped, cursor, position, total, scanned, running, done, error}, or null. */
+export function useSearch(url) {
   const [search, setSearch] = useState(null);
   const current = useRef();
   useEffect(() => () => current.current?.abort(), [url]);
@@ -40,8 +40,9 @@ function useSearch(url) {
     while (state.running) {
       try {
         const query = { ...state.conditions, cursor: state.cursor, count: limit - state.messages.length };
-        const { messages: found, cursor, position, total } = await request("GET", withQuery(url, query), { signal });
+        const { messages: found, skipped = [], cursor, position, total, scanned } = await request("GET", withQuery(url, query), { signal });
         const messages = [...state.messages, ...found];
+        state = { ...state, skipped: [...state.skipped, ...skipped], scanned: state.scanned + scanned };
         state = { ...state, messages, cursor, position, total, done: !cursor, running: Boolean(cursor) && messages.length < limit };
       } catch (error) {
         state = { ...state, error, running: false };
@@ -78,28 +79,34 @@ function Progress({ search: { messages, position = 0, total, running, done } }) 
     </div>`;
 }
 
+/** The conditions of a search: a text, and the given inputs. run is that of useSearch. */
+export function SearchForm({ inputs, run }) {
+  function onSubmit(event) {
+    event.preventDefault();
+    run({ conditions: conditionsOf(event.target), messages: [], skipped: [], scanned: 0 });
+  }
+  return html`
+    <form class="message-search" onSubmit=${onSubmit}>
+      <div class="actions">
+        <input type="search" name="text" class="form-control form-control-sm" aria-label="Text" aria-keyshortcuts="/"
+          placeholder="Text in the payload, key or headers, such as an order ID" />
+        <label class="form-check-label"><input type="checkbox" class="form-check-input" /> Match case</label>
+        <${Button} type="submit" variant="primary" icon="search">Search<//>
+      </div>
+      <div class="conditions">
+        ${inputs.map(({ label, type = "text", ...attributes }) => html`
+          <label>${label}<input class="form-control form-control-sm" type=${type} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`)}
+      </div>
+    </form>`;
+}
+
 /** url is the API path of a log. */
 export function MessageSearch({ name, url, kind, partitions }) {
   const [search, run, stop] = useSearch(withQuery(url + "/search", { kind }));
-  function onSubmit(event) {
-    event.preventDefault();
-    run({ conditions: conditionsOf(event.target), messages: [] });
-  }
   const save = () => download(name, withQuery(url + "/messages", { kind }), search.messages).catch((error) => notify(`The download failed. ${error.message}`));
   return html`
     <${Card}>
-      <form class="message-search" onSubmit=${onSubmit}>
-        <div class="actions">
-          <input type="search" name="text" class="form-control form-control-sm" aria-label="Text" aria-keyshortcuts="/"
-            placeholder="Text in the payload, key or headers, such as an order ID" />
-          <label class="form-check-label"><input type="checkbox" class="form-check-input" /> Match case</label>
-          <${Button} type="submit" variant="primary" icon="search">Search<//>
-        </div>
-        <div class="conditions">
-          ${inputs.map(({ label, type = "text", ...attributes }) => html`
-            <label>${label}<input class="form-control form-control-sm" type=${type} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`)}
-        </div>
-      </form>
+      <${SearchForm} inputs=${inputs} run=${run} />
       ${search?.error && html`<${Alert}>${search.error.message}<//>`}
       ${search && html`
         <div class="card-footer">

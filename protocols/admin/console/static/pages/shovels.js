@@ -1,5 +1,5 @@
 // Shovels, and the actions that move the messages of a queue.
-import { hasRole, path, request, session } from "../api.js";
+import { hasRole, path, request, session, useApi } from "../api.js";
 import { Badge, Button, Link, List, Muted, Page, html, numberColumn, vhostColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural } from "../format.js";
@@ -57,11 +57,16 @@ function redriveMessages(queue) {
   });
 }
 
+function RedriveButton({ queue }) {
+  const applies = useApi(path`queues/${queue.vhost}/${queue.name}/redrive`, 15000).data?.dead_letters;
+  return applies && html`<${Button} icon="rewind" onClick=${() => redriveMessages(queue)}>Send dead letters back<//>`;
+}
+
 /** The buttons of a queue's page. */
 export function MoveActions({ queue }) {
   return html`
     <${Allowed} vhost=${queue.vhost} read=${{ queue: queue.name }} write=${{ vhost: "" }}>
-      <${Button} icon="rewind" onClick=${() => redriveMessages(queue)}>Send dead letters back<//>
+      <${RedriveButton} queue=${queue} />
       <${Button} icon="upload" onClick=${() => moveMessages(queue)}>Move<//>
     <//>`;
 }

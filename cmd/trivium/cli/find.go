@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// findPage is a response of the find API.
+type findPage struct {
+	Messages rawList
+	Skipped  []struct {
+		foundPlace
+		Reason string
+	}
+	Cursor          string
+	Scanned         int64
+	Position, Total float64
+}
+
+func (a *app) findCommand() *cobra.Command {
+	var s searchFlags
+	var messageID, correlationID string
+	cmd := a.verb("find [TEXT]", "Find a message in all queues and topics, and show what became of it", 0, 1, func(c *client, args []string) error {
+		query, err := s.query(args, time.Now())
+		if err != nil {
+			return err
+		}
+		query.Set("message_id", messageID)
+		query.Set("correlation_id", correlationID)
+		return a.find(c, query, s.limit)
+	})
+	cmd.Example = "  trivium find 4711\n  trivium find --message-id order-4711 --since 2h\n  trivium find --traceparent 4bf92f3577b34da6a3ce929d0e0e4736 -o json"
+	s.register(cmd, "arrived")
+	cmd.Flags().StringVar(&messageID, "message-id", "", "message `ID`")
+	cmd.Flags().StringVar(&correlationID, "correlation-id", "", "correlation `ID`")
+	return cmd
+}
+
+// find prints up to limit copies in the order of their arrival. After a failure it prints those that
+// it has. It fails if a queue or topic could not be searched.
+func (a *app) find(c *client, query url.Values, limit int) error {
+	a.setTruncate(query)
+	rows, err := c.collectCopies(a.tenantPath("find")+"?", query, limit)
+	if err != nil && len(rows) == 0 {
+		return err
+	}
+	if cursor := query.Get("cursor"); cursor != "" {
+		fmt.Fprintf(os.Stderr, "The search is not complete. Continue it with --cursor %s\n", cursor)
+	}
+	copies := make([]foundCopy, len(rows))
+	for i, row := range rows {
+		copies[i].row = row
+		if err := json.Unmarshal(row, &copies[i]); err != nil {
+			return fmt.Errorf("decode a message: %w", err)
+		}
+	}
+	slices.SortStableFunc(copies, compareArrival)
+	if a.format == "table" {
+		return errors.Join(err, printCopies(a.out, copies))
+	}
+	for i := range copies {
+		rows[i] = copies[i].row
+	}
+	return errors.Join(err, a.print(rows, nil))
+}
+
+// collectCopies follows the cursor of a search, which it keeps in query.
+func (c *client) collectCopies(at string, query url.Values, limit int) (found rawList, err error) {
+	const steps = 1000 // of progress for each topic
+	var scanned int64
+	p := newProgress("searching", func(done, total int64) string {
+		return fmt.Sprintf("%d of %d queues and topics, %d messages, %d found", done/steps, total/steps, scanned, len(found))
+	})
+	defer p.finish()
+	var skipped []error
+	for limit == 0 || len(found) < limit {
+		count := searchPageSize
+		if limit > 0 {
+			count = min(count, limit-len(found))
+		}
+		query.Set("count", strconv.Itoa(count))
+		var page findPage
+		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
+			return found, errors.Join(append(skipped, err)...)
+		}
+		found = append(found, page.Messages...)
+		scanned += page.Scanned
+		for _, s := range page.Skipped {
+			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", s.foundPlace, s.Reason))
+		}
+		query.Set("cursor", page.Cursor)
+		if page.Cursor == "" {
+			break
+		}
+		p.update(int64(page.Position*steps), int64(page.Total*steps))
+	}
+	return found, errors.Join(skipped...)
+}

@@ -1,0 +1,158 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+)
+
+// foundPlace is where a copy is stored.
+type foundPlace struct{ Kind, Name string }
+
+// foundCopy is a message in a response of the find API.
+type foundCopy struct {
+	foundPlace
+	Partition, Offset, Arrived, Due int64
+	Protocol, Payload, Fingerprint  string
+	Encoding                        string `json:"payload_encoding"`
+	Bytes                           int    `json:"payload_bytes"`
+	Truncated, Incomplete           bool
+	DeadLetter                      *struct{ Queue, Reason, Fingerprint string } `json:"dead_letter"`
+	Groups                          []copyState
+
+	row json.RawMessage
+}
+
+// copyState is the state of a copy in a group.
+type copyState struct {
+	Kind, Name, State string
+	RetryAt           int64 `json:"retry_at"`
+	Failures          int   `json:"failed_deliveries"`
+	Offline           bool
+	Consumer          *struct {
+		Protocol, Name, User string
+		Host                 string `json:"peer_host"`
+	}
+}
+
+// kindTitles names the kinds of places and groups that are not shown as they are in the API.
+var kindTitles = map[string]string{
+	"subscription": "shared MQTT subscription", "sessions": "MQTT sessions", "delayed": "delayed exchange",
+	"share": "share group", "kafka": "Kafka group", "replay": "stream consumer", "session": "MQTT session",
+}
+
+// String returns the kind and the name of the place.
+func (p foundPlace) String() string {
+	title := cmp.Or(kindTitles[p.Kind], p.Kind)
+	switch {
+	case p.Name == "":
+		return title
+	case p.Kind == "sessions":
+		return title + " on " + cell(p.Name)
+	}
+	return title + " " + cell(p.Name)
+}
+
+func compareArrival(a, b foundCopy) int { return cmp.Compare(a.Arrived, b.Arrived) }
+
+func localTime(ms int64) string { return time.UnixMilli(ms).Format("2006-01-02 15:04:05.000") }
+
+// printCopies prints a paragraph for each copy.
+func printCopies(w io.Writer, copies []foundCopy) error {
+	var b strings.Builder
+	if len(copies) == 0 {
+		b.WriteString("No copy found. Messages that retention has deleted cannot be found, nor those that you may not read.\n")
+	}
+	for i := range copies {
+		m := &copies[i]
+		if i > 0 {
+			b.WriteByte('\n')
+		}
+		fmt.Fprintf(&b, "%s  %v", localTime(m.Arrived), m.foundPlace)
+		if m.Kind != "delayed" && m.Kind != "sessions" {
+			fmt.Fprintf(&b, ", partition %d, offset %d", m.Partition, m.Offset)
+		}
+		fmt.Fprintf(&b, "\n  %s\n  payload: %s\n", m.origin(), m.preview())
+		for _, g := range m.Groups {
+			fmt.Fprintf(&b, "  %v: %s\n", foundPlace{g.Kind, g.Name}, g.describe(m, copies))
+		}
+		switch {
+		case m.Due != 0:
+			fmt.Fprintf(&b, "  waits until %s\n", localTime(m.Due))
+		case m.Incomplete:
+			b.WriteString("  there may be more groups\n")
+		case len(m.Groups) == 0:
+			b.WriteString("  no group reads it\n")
+		}
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+func (m *foundCopy) origin() string {
+	if d := m.DeadLetter; d != nil {
+		return fmt.Sprintf("dead letter from %s (%s)", cell(d.Queue), cell(d.Reason))
+	}
+	return "published over " + map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}[m.Protocol]
+}
+
+func (m *foundCopy) preview() string {
+	switch {
+	case m.Encoding != "string":
+		return fmt.Sprintf("%d bytes, not text", m.Bytes)
+	case m.Truncated:
+		return fmt.Sprintf("%s... (%d bytes)", cell(m.Payload), m.Bytes)
+	}
+	return cell(m.Payload)
+}
+
+// describe returns the state of m in words. all may hold its dead letter.
+func (g *copyState) describe(m *foundCopy, all []foundCopy) string {
+	text := "waiting"
+	switch g.State {
+	case "settled":
+		if letter := deadLetterOf(m, g.Name, all); letter != nil {
+			return fmt.Sprintf("dead-lettered (%s) to %v", cell(letter.DeadLetter.Reason), letter.foundPlace)
+		}
+		return "settled"
+	case "delayed":
+		text = "waiting for a retry at " + localTime(g.RetryAt)
+	case "unacked":
+		text = "held"
+	}
+	if c := g.Consumer; c != nil && g.Kind != "replay" {
+		relation := " by"
+		if g.State != "unacked" {
+			relation = ", assigned to"
+		}
+		text += fmt.Sprintf("%s %s (%s)", relation, cell(c.Name), cell(strings.Join(strings.Fields(c.Protocol+" "+c.User+" "+c.Host), ", ")))
+	}
+	if g.Offline {
+		text += ", offline"
+	}
+	if g.Failures > 0 {
+		text += fmt.Sprintf(", failed deliveries: %d", g.Failures)
+	}
+	return text
+}
+
+// deadLetterOf returns the dead letter that a group made of m. It returns nil if that was not found,
+// or if it could be that of an identical message.
+func deadLetterOf(m *foundCopy, group string, all []foundCopy) *foundCopy {
+	var letter *foundCopy
+	for i := range all {
+		other := &all[i]
+		if d := other.DeadLetter; letter == nil && d != nil && d.Queue == group && d.Fingerprint == m.Fingerprint {
+			letter = other
+		}
+		settled := slices.ContainsFunc(other.Groups, func(g copyState) bool { return g.Name == group && g.State == "settled" })
+		if other != m && other.Fingerprint == m.Fingerprint && settled {
+			return nil
+		}
+	}
+	return letter
+}

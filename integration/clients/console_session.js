@@ -1,0 +1,63 @@
+// Runs a test of the web console in Chromium. The first argument of the process is the broker's HTTP address.
+// Screenshots are saved in the directory $SCREENSHOTS, if it is set.
+const assert = require("assert");
+const { execFileSync } = require("child_process");
+const { chromium } = require("playwright-core");
+
+const origin = `http://${process.argv[2]}`;
+
+async function api(method, path, body) {
+  const response = await fetch(`${origin}/api/${path}`, { method, body: JSON.stringify(body), headers: { Authorization: "Basic " + btoa("guest:guest") } });
+  assert.ok(response.ok, `${method} ${path}: ${await response.text()}`);
+}
+
+async function logIn(page, name, password) {
+  await page.getByLabel("User name").fill(name);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+  await page.getByRole("button", { name: "Log out" }).waitFor();
+}
+
+const screenshot = (page, name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
+
+/** Repeats read until it returns want. */
+async function eventually(what, read, want) {
+  for (const deadline = Date.now() + 60000; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
+    const got = await read();
+    try {
+      return assert.deepStrictEqual(got, want, `${what}: got ${JSON.stringify(got)}, want ${JSON.stringify(want)}`);
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+    }
+  }
+}
+
+async function browse(test) {
+  const browser = await chromium.launch({
+    executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
+    chromiumSandbox: process.getuid() !== 0, // Chromium cannot sandbox itself as root
+    args: ["--disable-gpu", "--disable-quic"],
+  });
+  const problems = [];
+  let page;
+  try {
+    page = await browser.newPage({ viewport: { width: 1280, height: 900 } });
+    page.setDefaultTimeout(60000);
+    page.on("pageerror", (error) => problems.push(error.stack));
+    page.on("console", (m) => m.type() === "error" && !m.text().startsWith("Failed to load resource") && problems.push(m.text()));
+    await page.goto(origin);
+    await logIn(page, "guest", "guest");
+    await test(page);
+    assert.deepStrictEqual(problems, []);
+  } catch (error) {
+    console.error("Browser errors:", problems, "\nPage:\n", (await page?.locator("body").innerText())?.slice(0, 3000));
+    throw error;
+  } finally {
+    await browser.close();
+  }
+}
+
+/** Calls test with a page on which guest has logged in, and then ends the process. */
+const run = (test) => browse(test).then(() => process.exit(0), (error) => { console.error(error); process.exit(1); });
+
+module.exports = { api, eventually, logIn, origin, run, screenshot };

@@ -1,0 +1,26 @@
+package console
+
+import (
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+func runBrowserScript(t *testing.T, script string) {
+	harness.NeedProgram(t, "chromium")
+	for _, pkg := range []string{"playwright-core", "amqplib", "mqtt", "kafkajs"} {
+		harness.NeedNode(t, pkg)
+	}
+	t.Parallel()
+	b := harness.Start(t)
+	harness.Client(t, 5*time.Minute, "node", script, b.HTTP, b.AMQP, b.MQTT, b.Kafka)
+}
+
+// TestBrowserFollowsMessage follows an MQTT message into two queues and a Kafka topic, and through a
+// retry to a dead-letter queue; see integration/clients/console_find.js.
+func TestBrowserFollowsMessage(t *testing.T) { runBrowserScript(t, "console_find.js") }
+
+// TestBrowserOffersWhatApplies checks the actions of each kind of object, and the size of the menu; see
+// integration/clients/console_actions.js.
+func TestBrowserOffersWhatApplies(t *testing.T) { runBrowserScript(t, "console_actions.js") }

@@ -1,0 +1,74 @@
+package leader
+
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/sharegroup"
+)
+
+// RecordState is the state of a record in a share group, or for one of its stream or replay consumers.
+type RecordState struct {
+	sharegroup.RecordDetail
+	// Replay is set for a stream or replay consumer. A record is settled once it has passed it.
+	Replay bool
+	// Connection and Tag identify that consumer, or the one that holds the record. Connection is 0
+	// if there is none.
+	Connection kernel.ConnectionID
+	Tag        string
+	Pull       bool
+}
+
+// RecordStates returns the states of each offset of a partition: that in a share group, and those for
+// up to maxReplays of its stream and replay consumers. It waits for the store's shard once.
+func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []int64, maxReplays int) [][]RecordState {
+	details := l.store.Details(id, partition, offsets, time.Now().UnixMilli())
+	holders := make(map[*store.Consumer]*consumer)
+	for _, d := range details {
+		holders[d.Consumer] = nil
+	}
+	var readers []*replayReader
+	l.mu.Lock()
+	g := l.groups[id]
+	if g != nil {
+		for m := range g.consumers {
+			if _, holds := holders[m.Consumer]; holds {
+				holders[m.Consumer] = m
+			}
+		}
+		for r := range g.readers {
+			if len(readers) < maxReplays {
+				readers = append(readers, r)
+			}
+		}
+	}
+	l.mu.Unlock()
+
+	states := make([][]RecordState, len(offsets))
+	for i, d := range details {
+		s := RecordState{RecordDetail: d.RecordDetail}
+		if m := holders[d.Consumer]; m != nil {
+			s.Connection = m.req.Connection
+			s.Tag = m.req.Options.Tag
+			s.Pull = m.req.Options.Pull
+		}
+		states[i] = append(states[i], s)
+	}
+	for _, r := range readers {
+		for _, p := range r.progress() {
+			if p.Partition != partition {
+				continue
+			}
+			for i, offset := range offsets {
+				s := RecordState{Replay: true, Connection: r.req.Connection, Tag: r.req.Options.Tag}
+				s.State = sharegroup.RecordReady
+				if offset < p.Floor {
+					s.State = sharegroup.RecordSettled
+				}
+				states[i] = append(states[i], s)
+			}
+		}
+	}
+	return states
+}

@@ -1,0 +1,48 @@
+package inbox
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/sharegroup"
+)
+
+// NamesOf returns the topic names of a record of an inbox. They alias the record.
+func NamesOf(v *kernel.View) []kernel.InboxName {
+	value, _ := v.Header(kernel.InboxHeader)
+	return decodeNames(nil, value, v.Key)
+}
+
+// RecordState returns the state of the record at an offset for a session's subscription to a filter
+// that matches it. The result is empty if there is no such subscription, or if it is newer than the
+// record. A record that the session will not get is settled.
+func (x *Inboxes) RecordState(ctx context.Context, n Name, filter string, offset int64) (state sharegroup.RecordState, err error) {
+	err = x.change(ctx, n, nil, func(b *box, s *session) error {
+		b.mu.Unlock()
+		err := b.awaitIndex(ctx)
+		b.mu.Lock()
+		sub := s.finder(1)(filter)
+		if err != nil || sub == nil || offset < sub.start {
+			return err
+		}
+		state, err = b.recordState(s, sub, offset)
+		return err
+	})
+	return state, err
+}
+
+// recordState is RecordState for a subscription. The caller holds mu, which is released meanwhile.
+func (b *box) recordState(s *session, sub *subscription, offset int64) (sharegroup.RecordState, error) {
+	awaited := false
+	_, err := b.eachEntry(sub.filter, offset, offset+1, exact, func(e *entry) {
+		awaited = offset >= s.unread(sub) && s.awaits(b.lists, sub, e)
+	})
+	d := s.find(position{offset, sub.Number})
+	switch {
+	case awaited, d != nil && d.state == released && offset >= sub.filter.first:
+		return sharegroup.RecordReady, err
+	case d != nil && (d.state == held || d.state == bound):
+		return sharegroup.RecordUnacked, err
+	}
+	return sharegroup.RecordSettled, err
+}

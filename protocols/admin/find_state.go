@@ -1,0 +1,121 @@
+package admin
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+)
+
+// copyState is the state of a copy for one of its readers.
+type copyState struct {
+	// Kind is that of a logGroupInfo, or "session" for a subscription of an MQTT session.
+	Kind string `json:"kind"`
+	Name string `json:"name"`
+	// State is ready, unacked, delayed or settled, as in a browsedMessage.
+	State    string `json:"state"`
+	RetryAt  int64  `json:"retry_at,omitempty"` // Unix milliseconds
+	Failures int32  `json:"failed_deliveries,omitempty"`
+	Filter   string `json:"filter,omitempty"`  // of a session's subscription
+	Offline  bool   `json:"offline,omitempty"` // the session has no connection
+	// Consumer holds an unacked copy, or is assigned the partition of one that a Kafka group has not
+	// committed. It is absent if the user may not see its connection.
+	Consumer *logConsumerInfo `json:"consumer,omitempty"`
+}
+
+// addCopyStates sets the groups of copies, which describe found.
+func (c *call) addCopyStates(copies []foundCopy, found []status.Copy) {
+	var ids []uint64
+	for i := range found {
+		for _, g := range found[i].Groups {
+			if g.Connection != 0 {
+				ids = append(ids, g.Connection)
+			}
+		}
+	}
+	slices.Sort(ids)
+	conns := c.s.status.ConnectionsByID(c.r.Context(), slices.Compact(ids), false)
+	var kafkaGroups []kafkaGroupDetails
+	var kafkaErr error
+	if slices.ContainsFunc(found, hasKafkaReaders) {
+		kafkaGroups, kafkaErr = c.kafkaGroups(c.args[0], "")
+	}
+	for i := range found {
+		m := &copies[i]
+		for _, g := range found[i].Groups {
+			if s, visible := c.shareGroupState(found[i].Topic, g, conns[g.Connection]); visible {
+				m.Groups = append(m.Groups, s)
+			}
+		}
+		for _, s := range found[i].Sessions {
+			m.Groups = append(m.Groups, copyState{Kind: "session", Name: string(s.ClientId), State: s.State, Filter: string(s.Filter), Offline: !s.Connected})
+		}
+		if hasKafkaReaders(found[i]) {
+			m.Incomplete = m.Incomplete || kafkaErr != nil
+			m.addKafkaStates(kafkaGroups)
+		}
+	}
+}
+
+// hasKafkaReaders reports whether a consumer group may read the topic of a copy.
+func hasKafkaReaders(found status.Copy) bool {
+	return found.Topic.Kind == kernel.Plain && !found.Topic.Volatile()
+}
+
+// shareGroupState describes a state in a share group of a topic. conn is its consumer's, or nil.
+func (c *call) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *statuspb.Connection) (s copyState, visible bool) {
+	s = copyState{State: g.State, RetryAt: g.Due, Failures: g.Failures}
+	if conn != nil && c.canSeeConnection(conn) {
+		consumer := &statuspb.Consumer{Tag: g.Tag, Pull: g.Pull}
+		s.Consumer = new(describeLogConsumer(&status.Consumer{Consumer: consumer, Connection: conn, State: &statuspb.ConsumerState{}}))
+	}
+	if g.Replay {
+		s.Kind = "replay"
+		s.Name = string(g.Tag)
+		return s, s.Consumer != nil
+	}
+	group, exists := c.s.status.ShareGroup(kernel.ShareGroupAddress{Tenant: t.Tenant, Kind: t.Kind, Topic: t.Name, Group: string(g.Group)})
+	if exists {
+		info := describeGroup(&group)
+		s.Kind = info.Kind
+		s.Name = info.Name
+	}
+	return s, exists
+}
+
+// addKafkaStates adds the consumer groups that have an offset in the copy's topic, or a member on it.
+func (m *foundCopy) addKafkaStates(groups []kafkaGroupDetails) {
+	added := 0
+	for i := range groups {
+		g := &groups[i]
+		if _, reads := slices.BinarySearch(g.Topics, m.Name); !reads {
+			continue
+		}
+		if added == maxLogGroups {
+			m.Incomplete = true
+			return
+		}
+		added++
+		committed := slices.ContainsFunc(g.offsets, func(o kafkaOffset) bool {
+			return o.topic.Name == m.Name && o.partition == m.Partition && o.offset > m.Offset
+		})
+		s := copyState{Kind: "kafka", Name: g.Name, State: status.StateSettled}
+		if !committed {
+			s.State = status.StateReady
+			s.Consumer = g.assignee(m.Name, m.Partition)
+		}
+		m.Groups = append(m.Groups, s)
+	}
+}
+
+// assignee returns the member that is assigned a partition, or nil.
+func (g *kafkaGroupDetails) assignee(topic string, partition int32) *logConsumerInfo {
+	for _, member := range g.MemberDetails {
+		if slices.Contains(member.Assignment[topic], partition) {
+			return &logConsumerInfo{Protocol: "kafka", Name: cmp.Or(member.ClientID, member.ID), Host: member.Host}
+		}
+	}
+	return nil
+}

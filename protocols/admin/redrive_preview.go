@@ -1,0 +1,62 @@
+package admin
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+)
+
+// A preview of a redrive examines the oldest messages of a queue up to these limits.
+const (
+	redriveSample      = 100
+	redriveSampleBytes = 1 << 20
+)
+
+// previewRedrive is GET /api/queues/{vhost}/{name}/redrive. It reports whether the queue may hold dead
+// letters: they are routed to it, or one of its oldest messages is one, as after a move.
+func previewRedrive(c *call) error {
+	q, err := c.queue()
+	if err != nil {
+		return err
+	}
+	return c.withConn(c.args[0], func(conn *broker.Conn) error {
+		b, err := c.s.status.Browse(conn.Client, q.Address)
+		if err != nil {
+			return err
+		}
+		found, err := c.beginsWithDeadLetters(b, q)
+		if err != nil {
+			return err
+		}
+		if !found {
+			targets := c.s.status.DeadLetterTargets(c.s.status.Queues(c.args[0]))
+			found = targets[status.QueueName{Tenant: c.args[0], Name: q.Address.Topic}]
+		}
+		return c.writeJSON(fields{"dead_letters": found})
+	})
+}
+
+// beginsWithDeadLetters samples the first partition that has unsettled messages.
+func (c *call) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (found bool, err error) {
+	progress := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Progress: true})[0].Stats.GetProgress()
+	i := slices.IndexFunc(progress, func(p *datagrouppb.Progress) bool { return p.Unsettled > 0 })
+	if i < 0 {
+		return false, nil
+	}
+	if err := c.reserve(messagesMemory); err != nil {
+		return false, err
+	}
+	records, bytes := 0, 0
+	_, err = b.Read(c.r.Context(), progress[i].Partition, kernel.Position{Kind: kernel.AtOffset, Value: progress[i].Floor}, func(v *kernel.View) bool {
+		_, died := v.Header(kernel.HeaderDeath)
+		found = died && v.IsBrokerEncoded()
+		records++
+		bytes += v.Size
+		return !found && records < redriveSample && bytes < redriveSampleBytes
+	})
+	return found, err
+}
