@@ -28,7 +28,7 @@ run(async (page) => {
   const deadLetters = { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed" };
   await channel.assertQueue("failed");
   await channel.assertQueue("shipping");
-  // The retry is due only after a failure, and late enough to be seen on a slow machine.
+  // The retry is late enough to be seen on a slow machine.
   await channel.assertQueue("billing", { arguments: { ...deadLetters, "x-delayed-retry-type": "all", "x-delayed-retry-min": 8000 } });
   await api("PUT", "topics/%2F/archive", {});
   for (const destination of ["shipping", "billing", "archive"]) await api("POST", `bindings/%2F/e/amq.topic/q/${destination}`, { routing_key: "orders.#" });
