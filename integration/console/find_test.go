@@ -70,17 +70,20 @@ func (p findPage) summary() (lines []string) {
 }
 
 // expectCopies waits until a search has the given summary.
-func expectCopies(t *testing.T, c harness.API, query string, want ...string) findPage {
+func expectCopies(t *testing.T, c harness.API, query string, want ...string) (found findPage) {
 	t.Helper()
-	for deadline := time.Now().Add(harness.Timeout); ; time.Sleep(20 * time.Millisecond) {
-		found := findAll(t, query, c)
-		if slices.Equal(found.summary(), want) && len(found.Skipped) == 0 {
-			return found
+	matched := false
+	defer func() {
+		if !matched {
+			t.Logf("find %s: got %q and skipped %v", query, found.summary(), found.Skipped)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("find %s: got %q and skipped %v, want %q", query, found.summary(), found.Skipped, want)
-		}
-	}
+	}()
+	harness.Wait(t, harness.Timeout, fmt.Sprintf("find %s returns %q", query, want), func() bool {
+		found = findAll(t, query, c)
+		matched = slices.Equal(found.summary(), want) && len(found.Skipped) == 0
+		return matched
+	})
+	return found
 }
 
 // startForFind starts a broker of the test's own, because a search covers all its queues.
@@ -109,9 +112,8 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 		Body: []byte("order 4711"), MessageId: "m1", CorrelationId: "c1", Timestamp: lastYear,
 		Headers: amqp.Table{"traceparent": "00-" + trace + "-00f067aa0ba902b7-01"},
 	})
-	time.Sleep(5 * time.Millisecond) // arrival times are in milliseconds
-	between := time.Now()
-	time.Sleep(5 * time.Millisecond)
+	between := time.Now().Add(2 * time.Millisecond) // arrival times are in milliseconds
+	harness.Wait(t, harness.Timeout, "the clock advances", func() bool { return time.Since(between) > time.Millisecond })
 	produce(t, b.DialKafka(t), &kgo.Record{Topic: "events", Key: []byte("k"), Value: []byte("paid 4711"), Timestamp: lastYear, Headers: []kgo.RecordHeader{
 		{Key: "correlation-id", Value: []byte("c1")}, {Key: "traceparent", Value: []byte("00-" + trace + "-b7ad6b7169203331-01")},
 		{Key: "x-death", Value: []byte(`[{"queue":"orders","reason":"rejected","count":1}]`)},
@@ -234,6 +236,47 @@ func TestFindCoversSessionsAndDelayedMessages(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestFindCoversSharedSubscriptionsAndLongInboxes(t *testing.T) {
+	t.Parallel()
+	b, api, _ := startForFind(t)
+	api.Expect(t, http.StatusCreated, "PUT", "topics/%2F/events", "{}")
+	offline, _ := subscribePersistently(t, b.Addresses, "device", "events")
+	offline.Disconnect(1000)
+	records := make([]*kgo.Record, 3000)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "events", Value: fmt.Appendf(nil, "<%d>", i)}
+	}
+	produce(t, b.DialKafka(t), records...)
+	for _, n := range []int{0, 1023, 1024, 2999} {
+		expectCopies(t, api, fmt.Sprintf("text=<%d>", n), "topic events kafka", "sessions events kafka; session device ready")
+	}
+
+	subscribePersistently(t, b.Addresses, "worker", "$share/g/jobs/#")
+	harness.WaitToken(t, b.DialMQTT(t, "sender").Publish("jobs/1", 1, false, "order 4711"))
+	expectCopies(t, api, "text=4711", "subscription jobs/# mqtt; share $share/g/jobs/# unacked by worker")
+}
+
+func TestFindContinuesAcrossThousandsOfQueues(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	_, api, ch := startForFind(t)
+	queues := make([]string, 4200)
+	for i := range queues {
+		queues[i] = fmt.Sprintf(`{"name":"q%04d","vhost":"/","durable":true}`, i)
+	}
+	api.Must(t, "POST", "definitions", `{"queues":[`+strings.Join(queues, ",")+`]}`)
+	var want []string
+	for _, i := range []int{0, 255, 256, 4094, 4095, 4096, 4199} {
+		queue := fmt.Sprintf("q%04d", i)
+		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte("4711")})
+		want = append(want, fmt.Sprintf("queue %[1]s amqp; queue %[1]s ready", queue))
+	}
+	if page := harness.Get[findPage](t, api, "find/%2F?text=4711"); page.Cursor == "" || page.Total != 4200 {
+		t.Errorf("first response: got cursor %q and total %v, want a cursor and 4200", page.Cursor, page.Total)
+	}
+	expectCopies(t, api, "text=4711", want...)
 }
 
 func TestFindShowsOnlyWhatTheUserMayRead(t *testing.T) {

@@ -49,6 +49,11 @@ func TestAppendBoundary(t *testing.T) {
 				t.Fatalf("%s: AppendBoundary(%d) = %+v, %v; want %+v", when, time, got, err, want)
 			}
 		}
+		for offset := p.Start(); offset < p.End(); offset++ {
+			if got, err := p.AppendTime(offset); err != nil || got != times[offset/2] {
+				t.Fatalf("%s: AppendTime(%d) = %d, %v; want %d", when, offset, got, err, times[offset/2])
+			}
+		}
 	}
 	check("after flushes")
 	f.mergeAll()

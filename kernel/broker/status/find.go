@@ -134,6 +134,7 @@ type finder struct {
 	down       map[kernel.Location]error // data groups that have not answered
 	matchBytes int
 	full       bool // the result takes no more copies
+	inBlock    bool // the last step ended within a sharedBlock
 }
 
 // findTarget is a topic with the bounds of its partitions. It has none if the user may not read it.
@@ -260,7 +261,7 @@ func (f *finder) searchTopic(ctx context.Context, t *findTarget) (done bool, err
 			*at = SearchCursor{Partition: at.Partition + 1}
 			continue
 		}
-		if f.full || stepped && f.exhausted() && (!isShared(t.Topic) || at.Offset%sharedBlock == 0) {
+		if f.full || stepped && f.exhausted() && !f.inBlock {
 			return false, nil
 		}
 		stepped = true
@@ -324,6 +325,7 @@ func (f *finder) step(ctx context.Context, t *kernel.Topic) error {
 		}
 	}
 	at.Offset = res.Next
+	f.inBlock = isShared(t) && res.Next < req.End
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"hash/crc32"
+	"math"
 	"runtime"
 	"time"
 
@@ -79,8 +80,8 @@ func (s *searchServer) Step(ctx context.Context, req *statuspb.StepRequest) (*st
 		return nil, err
 	}
 	step.res.Next = scan.Next
-	if scan.Next >= scan.End {
-		step.res.Next = req.End
+	if scan.Next >= scan.End && scan.End < req.End { // all later records arrived too late
+		step.res.Next = math.MaxInt64
 	}
 	return step.res, d.describe(step.res.Matches, step.offsets)
 }

@@ -112,7 +112,7 @@ export function Find() {
   return html`
     <${Page} title="Find a message" description="Searches all queues and topics that you may read in virtual host ${vhost}. Nothing is consumed.">
       <${Card}>
-        <${SearchForm} inputs=${inputs} run=${run} />
+        <div class="find"><${SearchForm} inputs=${inputs} run=${run} /></div>
         ${search?.error && html`<${Alert}>${search.error.message}<//>`}
         ${skipped.length > 0 && html`
           <${Alert} tone="warning">

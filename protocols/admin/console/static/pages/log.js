@@ -212,7 +212,7 @@ function LogPage({ vhost, name, kind, parent }) {
         ]} />
         <${Tabs} tabs=${{
           consumers: ["Consumers", () => html`<${Groups} log=${log} exclusive=${exclusive} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`],
-          messages: readable && ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
+          messages: (readable || route.get().query.tab === "messages") && ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
           search: readable && ["Search", () => html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} />`],
           bindings: queue && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url="${queueURL}/bindings" queue=${name} readOnly=${exclusive} />`],
           settings: ["Settings", () => html`<${Settings} log=${log} queue=${queue} /><${TopicSettings} log=${log} />`],
