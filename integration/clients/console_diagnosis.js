@@ -1,4 +1,4 @@
-// Uses the console's route test, client events, exchange log, queue history and topic settings in Chromium.
+// Uses the console's route test, client events, packet trace, exchange log, queue history and topic settings in Chromium.
 // Args: the HTTP, AMQP and MQTT addresses of an empty broker. If SCREENSHOTS names a directory, each page is saved there.
 const assert = require("assert");
 const { execFileSync } = require("child_process");
@@ -53,6 +53,22 @@ async function whyTheDeviceGetsNothing() {
   await link("pump-2").click();
   await row("Subscribe refused");
   await screenshot("session");
+}
+
+async function whatTheDeviceSends() {
+  await link("Trace its packets").click();
+  await button("Start").click();
+  await page.getByText("Waiting for packets").waitFor();
+  const device = await mqtt.connectAsync(`mqtt://${mqttAddr}`, { clientId: "pump-2", username: "fleet", password: "secret", protocolVersion: 5 });
+  await device.subscribeAsync("dev/+/cmd", { qos: 1 }).catch(() => {});
+  await device.publishAsync("dev/pump-2/state", "running", { qos: 1, properties: { userProperties: { site: "north" } } });
+  await row("From client", "CONNECT", "with_password");
+  await row("To client", "SUBACK", "code=0x87");
+  await row("PUBLISH", 'site="north" payload="running"');
+  await screenshot("trace");
+  await button("Stop").click();
+  await button("Start").waitFor();
+  await device.endAsync();
 }
 
 async function whichRuleDecides() {
@@ -141,6 +157,7 @@ async function main() {
     const connection = await amqp.connect(`amqp://${amqpAddr}`, { clientProperties: { connection_name: "billing-worker-7" } });
     const channel = await connection.createChannel();
     await whyTheDeviceGetsNothing();
+    await whatTheDeviceSends();
     await whichRuleDecides();
     await whereTheRoutingKeyGoes(channel);
     await queueDetails(channel);

@@ -21,6 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/broker/load"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -77,6 +78,7 @@ type Broker struct {
 	meter   *load.Meter // nil without a cluster listener
 	traffic *kernel.Traffic
 	events  *clientevent.Log
+	tracer  packettrace.Tracer
 
 	cfg      Config
 	settings Settings
@@ -224,7 +226,8 @@ func (b *Broker) startServices() {
 	})
 	b.Status = status.New(status.Config{
 		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
-		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events, Logger: b.log,
+		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
+		Tracer: &b.tracer, Diagnose: cfg.Diagnose, Logger: b.log,
 	})
 	b.Backups = backup.NewService(backup.Config{
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
@@ -458,6 +461,9 @@ func (b *Broker) Counters(p kernel.Protocol) *kernel.TrafficCounters { return b.
 
 // ClientEvents returns the log to which the adapters add their clients' events.
 func (b *Broker) ClientEvents() *clientevent.Log { return b.events }
+
+// Tracer returns the tracer to which the adapters connect their taps.
+func (b *Broker) Tracer() *packettrace.Tracer { return &b.tracer }
 
 // GuestAccess reports whether guest has the default password, and whether local clients without
 // credentials get its permissions.

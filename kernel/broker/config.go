@@ -7,6 +7,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -53,6 +54,8 @@ type Config struct {
 	Authenticators []auth.Link
 	// Remote is shovel.Config.Remote.
 	Remote shovel.Dialer
+	// Diagnose is status.Config.Diagnose.
+	Diagnose status.Diagnose
 	// GroupMembers is consumergroup.Config.Members.
 	GroupMembers func(metadata []byte) []kernel.GroupMember
 }

@@ -201,6 +201,11 @@ func (s *State) Permissions(fn func(*kernel.Permission)) { s.permissions.Each(fn
 // exchange.
 func (s *State) TopicPermissions(fn func(*kernel.TopicPermission)) { s.topicPermissions.Each(fn) }
 
+// TopicPermissionsOf calls fn for one user's topic permissions in a tenant.
+func (s *State) TopicPermissionsOf(tenant, user string, fn func(*kernel.TopicPermission)) {
+	each(s.topicPermissions, join(tenant, user, ""), fn)
+}
+
 // MQTTPermissions calls fn for all users' MQTT rules, by tenant and user.
 func (s *State) MQTTPermissions(fn func(*kernel.MQTTPermission)) { s.mqttPermissions.Each(fn) }
 

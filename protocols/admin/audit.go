@@ -57,7 +57,7 @@ func auditEvent(r *http.Request) (event audit.Event, ok bool) {
 	switch {
 	case path[0] == "exchanges" && path[3] == "publish":
 		return 0, false
-	case path[0] == "definitions" && read, path[0] == "backup" && !read:
+	case path[0] == "definitions" && read, path[0] == "backup" && !read, path[0] == "diagnostics" && !read:
 		return audit.Export, true
 	case path[0] == "queues" && path[3] == "get",
 		path[0] == "logs" && (path[3] == "messages" || path[3] == "search"),

@@ -11,9 +11,9 @@ type logLevelInfo struct {
 	Level string `json:"level"` // "unknown" if the node did not answer
 }
 
-// logLevelNode returns the ID of the node that the path names, with or without the prefix of
+// pathNode returns the ID of the node that the path names, with or without the prefix of
 // nodeName, or "" for all nodes.
-func (c *call) logLevelNode() string {
+func (c *call) pathNode() string {
 	if len(c.args) == 0 {
 		return ""
 	}
@@ -25,7 +25,7 @@ func (c *call) logLevelNode() string {
 
 // getLogLevel is GET /api/log-level and /api/log-level/{node}.
 func getLogLevel(c *call) error {
-	levels, missing, err := c.s.status.LogLevels(c.r.Context(), c.logLevelNode(), "")
+	levels, missing, err := c.s.status.LogLevels(c.r.Context(), c.pathNode(), "")
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func putLogLevel(c *call) error {
 	if body.Level == "" {
 		return badRequest(`expected a body such as {"level": "debug"}`)
 	}
-	_, missing, err := c.s.status.LogLevels(c.r.Context(), c.logLevelNode(), body.Level)
+	_, missing, err := c.s.status.LogLevels(c.r.Context(), c.pathNode(), body.Level)
 	if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func putLogLevel(c *call) error {
 		return c.noContent()
 	}
 	reason := "these nodes did not answer and may have their old log level: " + strings.Join(missing, ", ")
-	if c.logLevelNode() == "" {
+	if c.pathNode() == "" {
 		reason += "; the others have the new one"
 	}
 	return &apiError{http.StatusServiceUnavailable, "unavailable", reason}

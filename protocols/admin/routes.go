@@ -29,6 +29,8 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"tiered-storage/relocate", roleNodeAdministrator, methods{onPost: relocateObjects}},
 	{"log-level", roleNodeAdministrator, methods{onGet: getLogLevel, onPut: putLogLevel}},
 	{"log-level/{node}", roleNodeAdministrator, methods{onGet: getLogLevel, onPut: putLogLevel}},
+	{"diagnostics", roleNodeAdministrator, methods{onGet: listDiagnosedNodes}},
+	{"diagnostics/{node}", roleNodeAdministrator, methods{onPost: postDiagnostics}},
 	{"cluster/version", roleNodeMonitoring, methods{onGet: getClusterVersion}},
 	{"cluster/finalize", roleNodeAdministrator, methods{onPost: clusterFinalize}},
 	{"cluster/checksums", roleNodeAdministrator, methods{onGet: inCluster(clusterChecksums)}},
@@ -161,6 +163,8 @@ var trafficResources = []resource{
 var consoleResources = []resource{
 	{"history", roleMonitoring, methods{onGet: getHistory}},
 	{"client-events", roleManagement, methods{onGet: listClientEvents}},
+	{"traces", roleNodeAdministrator, methods{onPost: postTrace}},
+	{"traces/{id}", roleNodeAdministrator, methods{onGet: getTrace, onDelete: deleteTrace}},
 	{"route-test/{vhost}", roleManagement, methods{onGet: testRoute}},
 	{"queues/{vhost}/{name}/history", roleManagement, methods{onGet: getQueueHistory}},
 	{"topics/{vhost}/{name}/config", roleManagement, methods{onGet: getTopicConfig, onPut: putTopicConfig}},

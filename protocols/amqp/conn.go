@@ -97,6 +97,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 
 // run serves the connection from the protocol header until the socket is closed.
 func (c *conn) run() {
+	c.out.tap.Init(c.srv.backend.Tracer())
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		if err := c.out.run(c.nc, c.refillCredit); err != nil {
@@ -167,7 +168,7 @@ func (c *conn) closeWithError(err error) {
 // or times out.
 func (c *conn) awaitCloseOk() {
 	for {
-		fr, err := c.frames.Next()
+		fr, err := c.nextFrame()
 		if err != nil {
 			return
 		}
@@ -246,7 +247,7 @@ func (c *conn) serve() error {
 			c.detach()
 			c.out.waitDrained()
 		}
-		fr, err := c.frames.Next()
+		fr, err := c.nextFrame()
 		if err != nil {
 			return c.readError(err)
 		}

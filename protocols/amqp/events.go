@@ -24,6 +24,7 @@ func (c *conn) record(kind clientevent.Kind, reason string) {
 	if c.events.log != nil {
 		who := clientevent.Client{Protocol: protocol, Tenant: c.vhost, User: cmp.Or(c.user, c.events.claimedUser), ID: c.clientName}
 		c.events.log.Add(who, c.nc.RemoteAddr(), kind, reason)
+		c.out.tap.Event(who, c.nc.RemoteAddr(), kind, reason)
 	}
 }
 

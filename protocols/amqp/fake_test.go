@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -94,6 +95,7 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n.counters }
 
 func (n *fakeNode) ClientEvents() *clientevent.Log { return nil }
+func (n *fakeNode) Tracer() *packettrace.Tracer    { return nil }
 
 func (n *fakeNode) HasTenant(tenant string) bool { return tenant == "/" }
 

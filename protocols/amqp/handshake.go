@@ -103,7 +103,7 @@ func await[M any, P interface {
 }](c *conn) (P, error) {
 	want := P(new(M))
 	for {
-		fr, err := c.frames.Next()
+		fr, err := c.nextFrame()
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
@@ -46,6 +47,8 @@ type outbox struct {
 	buf     []byte        // waiting to be written
 	wake    chan struct{} // capacity 1; signalled when buf becomes non-empty
 	drained sync.Cond     // broadcast after each write and by end
+
+	tap packettrace.Tap // for both directions; needs no lock
 
 	total         *account.Buffer // output budget shared by the tenant's connections
 	counted       int             // bytes charged to total
@@ -246,6 +249,9 @@ func (o *outbox) run(nc net.Conn, after func()) error {
 		b, interval, last := o.take(spare)
 		if len(b) > 0 {
 			silent = 0
+			if o.tap.On() {
+				traceOutput(&o.tap, b)
+			}
 			begin := time.Now()
 			err := o.write(nc, b)
 			fast := len(b) < lowMemoryBuffer || time.Since(begin) < fastWriteTime

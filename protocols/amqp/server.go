@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
@@ -155,6 +156,7 @@ type backend interface {
 	HasTenant(tenant string) bool
 	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	ClientEvents() *clientevent.Log
+	Tracer() *packettrace.Tracer
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*client, error)
 }
 

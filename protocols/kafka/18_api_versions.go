@@ -38,7 +38,7 @@ func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersi
 // unsupportedApiVersions responds to a version above the maximum without reading its
 // body.
 func (c *conn) unsupportedApiVersions(h header) error {
-	r, err := c.queue(h.correlation)
+	r, err := c.queue(h)
 	if err != nil {
 		return err
 	}

@@ -100,7 +100,7 @@ func (c *conn) bareSASL(frame []byte) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errLoginRefused, err)
 	}
-	r, err := c.queue(0)
+	r, err := c.queue(header{key: keyBareSASL})
 	if err != nil {
 		return err
 	}

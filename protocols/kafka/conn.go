@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -73,6 +74,7 @@ type conn struct {
 	// who is the client of the connection's events, and closedBy the broker's reason for closing it.
 	who      clientevent.Client
 	closedBy atomic.Pointer[error]
+	tap      packettrace.Tap // safe for concurrent use
 	// shareSessions belongs to the writer goroutine.
 	shareSessions map[shareSessionKey]*shareSession
 }
@@ -91,13 +93,14 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 		log: s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(), started: time.Now(), host: remoteHost(nc),
 	}
 	c.produce.init(c)
+	c.tap.Init(s.node.monitor.Tracer())
 	c.frames = frameReader{src: nc, beforeRead: func() { c.deadline(chunkTimeout) }}
 	stop := context.AfterFunc(drain, func() { _ = nc.SetReadDeadline(time.Unix(1, 0)) }) // wakes the reader
 	defer stop()
 	abort := context.AfterFunc(ctx, func() { _ = nc.Close() }) // wakes reader and writer
 	defer abort()
 
-	w := &writer{conn: nc, pending: c.pending, responded: func() { c.waiting.Add(-1) }}
+	w := &writer{conn: nc, traced: c, pending: c.pending, responded: func() { c.waiting.Add(-1) }}
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -226,8 +229,9 @@ func (c *conn) deadline(d time.Duration) {
 
 // queue reserves the next position in the response order. It blocks while maxPending
 // responses are outstanding.
-func (c *conn) queue(correlation int32) (*reply, error) {
-	r := newReply(correlation)
+func (c *conn) queue(h header) (*reply, error) {
+	r := newReply(h.correlation)
+	r.key, r.version = h.key, h.version
 	c.waiting.Add(1)
 	select {
 	case c.pending <- r:
@@ -239,6 +243,9 @@ func (c *conn) queue(correlation int32) (*reply, error) {
 
 // handle runs the handler of one request. An error closes the connection.
 func (c *conn) handle(frame []byte) error {
+	if c.tap.On() {
+		c.traceRequest(frame)
+	}
 	if c.auth.bare {
 		return c.bareSASL(frame)
 	}
@@ -260,7 +267,7 @@ func (c *conn) handle(frame []byte) error {
 	if err := c.requireLogin(h.key); err != nil {
 		return err
 	}
-	r, err := c.queue(h.correlation)
+	r, err := c.queue(h)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 // API keys referenced by other files.
 const (
+	keyBareSASL         = -1 // a SASL message without a request header
 	keyProduce          = 0
 	keyOffsetCommit     = 8
 	keyJoinGroup        = 11

@@ -21,6 +21,7 @@ func (c *conn) identifyAs(id kernel.Identity) {
 func (c *conn) record(kind clientevent.Kind, reason string) {
 	if c.net != nil {
 		c.srv.node.monitor.ClientEvents().Add(c.who, c.net.RemoteAddr(), kind, reason)
+		c.tap.Event(c.who, c.net.RemoteAddr(), kind, reason)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -174,6 +175,7 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n.counters }
 
 func (n *fakeNode) ClientEvents() *clientevent.Log { return nil }
+func (n *fakeNode) Tracer() *packettrace.Tracer    { return nil }
 
 func (n *fakeNode) Connect(id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (*client, error) {
 	return (&fakeClient{fakeNode: n, id: id}).client(), nil

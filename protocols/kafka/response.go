@@ -13,8 +13,9 @@ import (
 // reply is one position in a connection's response order. Its handler completes it
 // exactly once, from any goroutine, with send, sendRaw, noResponse or later.
 type reply struct {
-	correlation int32
-	ready       chan struct{} // closed when one of the fields below is set
+	correlation  int32
+	key, version int16         // of the request
+	ready        chan struct{} // closed when one of the fields below is set
 
 	resp kmsg.Response // nil if no response is sent
 	raw  []byte        // an encoded frame without its size
@@ -70,6 +71,8 @@ type writer struct {
 	conn    net.Conn
 	pending <-chan *reply
 	out     []byte
+	traced  *conn
+	request header // of the current reply, without the client ID
 	// responded is called after each reply.
 	responded func()
 }
@@ -82,6 +85,7 @@ func (w *writer) run(ctx context.Context) error {
 		if r == nil || err != nil {
 			return err
 		}
+		w.request = header{key: r.key, version: r.version, correlation: r.correlation}
 		if err := w.respond(ctx, r); err != nil {
 			return err
 		}
@@ -126,6 +130,7 @@ func (w *writer) next(ctx context.Context) (*reply, error) {
 }
 
 func (w *writer) respond(ctx context.Context, r *reply) error {
+	start := len(w.out)
 	switch {
 	case r.late != nil:
 		if err := w.flush(); err != nil {
@@ -135,13 +140,15 @@ func (w *writer) respond(ctx context.Context, r *reply) error {
 	case r.raw != nil:
 		w.out = append(w.out, 0, 0, 0, 0)
 		w.out = append(w.out, r.raw...)
-		patchSize(w.out, len(w.out)-len(r.raw)-4, 0)
+		patchSize(w.out, start, 0)
 	case r.resp != nil:
-		start := len(w.out)
 		// ApiVersions response headers never have a tag section (KIP-511).
 		w.out = appendHeader(w.out, r.correlation, r.resp.IsFlexible() && r.resp.Key() != keyApiVersions)
 		w.out = r.resp.AppendTo(w.out)
 		patchSize(w.out, start, 0)
+	}
+	if w.traced.tap.On() && len(w.out) > start {
+		w.traced.traceResponse(w.request, w.out[start:])
 	}
 	if r.end {
 		if err := w.flush(); err != nil {
@@ -189,6 +196,9 @@ func (w *writer) flush() error {
 
 // write sends bufs with one system call where the socket allows it.
 func (w *writer) write(bufs net.Buffers) error {
+	if w.traced.tap.On() {
+		w.traced.traceResponse(w.request, bufs...)
+	}
 	if err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
@@ -76,6 +77,7 @@ type conn struct {
 	alarms   sync.Mutex  // serializes updates of noLeader
 	noLeader atomic.Bool // publishes cannot be accepted because the node has no lease
 
+	tap     packettrace.Tap        // safe for concurrent use
 	acks    ackQueue               // its own lock
 	out     sender                 // its own lock
 	ended   atomic.Bool            // end was called
@@ -102,6 +104,7 @@ type readerState struct {
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{server: s, net: nc, reader: wire.NewReader(nc, s.limits.ConnectSize)}
+	c.tap.Init(s.node.Tracer())
 	c.writer.Add(1)
 	c.activate()
 	c.acks.init(s.limits.ReceiveMaximum)
@@ -146,7 +149,7 @@ func (c *conn) close(err error) {
 // loop reads and handles packets until the connection ends.
 func (c *conn) loop() error {
 	for {
-		first, body, ok, err := c.reader.Take()
+		first, body, ok, err := c.takePacket()
 		if err != nil {
 			return err
 		}

@@ -72,7 +72,7 @@ func (c *conn) firstPacket() ([]byte, error) {
 // nextPacket reads one packet before CONNACK.
 func (c *conn) nextPacket() (first byte, body []byte, err error) {
 	for {
-		first, body, ok, err := c.reader.Take()
+		first, body, ok, err := c.takePacket()
 		if err != nil || ok {
 			return first, body, err
 		}

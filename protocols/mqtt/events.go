@@ -13,8 +13,12 @@ import (
 
 // record adds a client event. After CONNACK it may be called from any goroutine.
 func (c *conn) record(kind clientevent.Kind, reason string) {
-	who := clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}
+	c.recordAs(clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}, kind, reason)
+}
+
+func (c *conn) recordAs(who clientevent.Client, kind clientevent.Kind, reason string) {
 	c.server.node.ClientEvents().Add(who, c.net.RemoteAddr(), kind, reason)
+	c.tap.Event(who, c.net.RemoteAddr(), kind, reason)
 }
 
 // maxEventTopic limits the bytes of a topic in the reason of an event.
@@ -43,7 +47,7 @@ func (c *conn) recordRefusedConnect(req *wire.ConnectRequest, err error) {
 		reason = e.Text
 	}
 	who := clientevent.Client{Protocol: protocol, Tenant: id.Tenant, User: id.User, ID: cmp.Or(c.clientID, req.ClientID)}
-	c.server.node.ClientEvents().Add(who, c.net.RemoteAddr(), clientevent.LoginRefused, reason)
+	c.recordAs(who, clientevent.LoginRefused, reason)
 }
 
 // recordDisconnect records why a connection has ended.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -131,6 +132,9 @@ func (c *conn) answerPings() bool {
 	n, err := c.reader.Fill()
 	c.progress += n
 	for range c.reader.Pull(wire.Pingreq << 4) {
+		if c.tap.On() {
+			c.trace(packettrace.In, c.version, wire.Pingreq<<4, nil)
+		}
 		c.out.packet(pingresp)
 	}
 	ne, ok := errors.AsType[net.Error](err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
@@ -87,6 +88,7 @@ func (n *fakeNode) Anonymous(_ context.Context, tenant string, _ net.Addr) (kern
 func (n *fakeNode) Counters(kernel.Protocol) *kernel.TrafficCounters { return &n.counters }
 
 func (n *fakeNode) ClientEvents() *clientevent.Log { return nil }
+func (n *fakeNode) Tracer() *packettrace.Tracer    { return nil }
 
 func (n *fakeNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
 	n.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
@@ -30,6 +31,7 @@ type node interface {
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
 	Counters(p kernel.Protocol) *kernel.TrafficCounters
 	ClientEvents() *clientevent.Log
+	Tracer() *packettrace.Tracer
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 

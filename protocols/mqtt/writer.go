@@ -25,6 +25,9 @@ func (c *conn) write() {
 		if buf, settles, ok = c.takeOut(buf, settles, &timer); !ok {
 			return
 		}
+		if c.tap.On() {
+			c.traceOutput(buf)
+		}
 		begin := time.Now()
 		c.out.writes.record(begin)
 		err := c.writeAll(buf)

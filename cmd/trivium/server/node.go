@@ -71,7 +71,7 @@ type process struct {
 // ConfigError. openNode returns once the broker is ready, or after startTimeout without a
 // quorum. Canceling ctx aborts the start with context.Canceled and has no effect after
 // openNode returns.
-func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger) (_ *process, err error) {
+func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger, recent *recentLog) (_ *process, err error) {
 	c := &loaded.Config
 	n := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
@@ -113,6 +113,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(),
 		Admin:        users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
 		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
+		Diagnose: (&diagnostics{settings: loaded, metrics: n.registry, log: recent}).collect,
 	})
 	if err != nil {
 		return n, Classify(err)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"runtime/pprof"
@@ -41,9 +42,10 @@ func Run(loaded *config.Loaded) error {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
-	log := c.Log.Logger(os.Stderr)
+	recent := &recentLog{}
+	log := c.Log.Logger(io.MultiWriter(recent, os.Stderr))
 	memory := limitMemory(int64(c.Memory.Limit))
-	n, err := openNode(signals, loaded, memory, log)
+	n, err := openNode(signals, loaded, memory, log, recent)
 	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info().Msg("stopped during startup")
 		return nil

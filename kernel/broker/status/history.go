@@ -44,7 +44,7 @@ type history struct {
 // the number of queues or clients.
 func (s *Service) recordHistory(ctx context.Context, now time.Time) (pause time.Duration) {
 	req := &statuspb.TotalsRequest{Past: s.history.polls%pastEvery == 1}
-	t := s.collectTotals(context.WithValue(ctx, patientKey{}, true), req)
+	t := s.collectTotals(waitFor(ctx, queryTimeout), req)
 	s.history.polls++
 	if s.history.polls > 1 { // the first poll only sets the baseline for rates
 		s.history.add(now, &t)

@@ -20,10 +20,7 @@ func (s *Service) LogLevels(ctx context.Context, node, level string) (levels []*
 			return nil, nil, err
 		}
 	}
-	missing = []string{s.name}
-	for _, m := range s.cfg.Node.Members() {
-		missing = append(missing, m.Node)
-	}
+	missing = s.NodeNames()
 	if node != "" {
 		if !slices.Contains(missing, node) {
 			return nil, nil, kernel.Errorf(kernel.CodeNotFound, "node", node, "no such node")
@@ -33,7 +30,7 @@ func (s *Service) LogLevels(ctx context.Context, node, level string) (levels []*
 
 	req := &statuspb.LogLevelRequest{Node: node, Level: level}
 	others := func(kernel.ProcessID) bool { return node != s.name }
-	patient := context.WithValue(ctx, patientKey{}, true)
+	patient := waitFor(ctx, queryTimeout)
 	responses, _ := askProcesses(patient, s, req, others, s.process.LogLevel, statuspb.ProcessClient.LogLevel)
 	for _, r := range responses {
 		if slices.Contains(missing, r.GetNode()) {
@@ -42,7 +39,6 @@ func (s *Service) LogLevels(ctx context.Context, node, level string) (levels []*
 		}
 	}
 	slices.SortFunc(levels, func(a, b *statuspb.NodeLogLevel) int { return cmp.Compare(a.Node, b.Node) })
-	slices.Sort(missing)
 	return levels, missing, nil
 }
 

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -26,18 +27,23 @@ const (
 	maxRows = 1000
 )
 
-// patientKey marks a context whose calls always get queryTimeout.
-type patientKey struct{}
+type timeoutKey struct{}
+
+// waitFor returns a context whose calls get the given timeout, also at a node that has failed to answer.
+func waitFor(ctx context.Context, timeout time.Duration) context.Context {
+	return context.WithValue(ctx, timeoutKey{}, timeout)
+}
 
 // WithTimeout limits a query at loc to the time that a listing waits for it.
 func (s *Service) WithTimeout(ctx context.Context, loc kernel.Location) (context.Context, context.CancelFunc) {
 	node, _, _ := s.cfg.Router.Locate(loc)
 	_, failing := s.failing.Load(node)
 	failing = failing || s.cfg.View.State().ProcessFenced(loc.Process)
-	if node == "" && !s.expectsLeader(loc) || failing && ctx.Value(patientKey{}) == nil {
+	timeout, _ := ctx.Value(timeoutKey{}).(time.Duration)
+	if node == "" && !s.expectsLeader(loc) || failing && timeout == 0 {
 		return context.WithTimeout(ctx, retryTimeout)
 	}
-	return context.WithTimeout(ctx, queryTimeout)
+	return context.WithTimeout(ctx, cmp.Or(timeout, queryTimeout))
 }
 
 // expectsLeader reports whether a location without a leader is about to have one, as during a split or a

@@ -20,6 +20,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -73,6 +74,8 @@ type Config struct {
 	Traffic     *kernel.Traffic
 	Clients     Clients
 	Events      *clientevent.Log
+	Tracer      *packettrace.Tracer
+	Diagnose    Diagnose // may be nil
 	Logger      zerolog.Logger
 }
 

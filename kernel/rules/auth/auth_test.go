@@ -120,6 +120,14 @@ func (s *source) TopicPermission(tenant, user, exchange string) (*kernel.TopicPe
 	return p, ok
 }
 
+func (s *source) TopicPermissionsOf(tenant, user string, fn func(*kernel.TopicPermission)) {
+	for key, p := range s.topics {
+		if key[0] == tenant && key[1] == user {
+			fn(p)
+		}
+	}
+}
+
 func (s *source) Role(name string) (*kernel.Role, bool) {
 	r, ok := s.roles[name]
 	return r, ok

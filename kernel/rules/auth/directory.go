@@ -14,6 +14,7 @@ type Source interface {
 	User(name string) (*kernel.User, bool)
 	Permission(tenant, user string) (*kernel.Permission, bool)
 	TopicPermission(tenant, user, exchange string) (*kernel.TopicPermission, bool)
+	TopicPermissionsOf(tenant, user string, fn func(*kernel.TopicPermission))
 	MQTTPermission(tenant, user string) (*kernel.MQTTPermission, bool)
 	Role(name string) (*kernel.Role, bool)
 	Revocation(user string) (*kernel.Revocation, bool)

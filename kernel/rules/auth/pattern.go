@@ -56,14 +56,16 @@ func CheckPattern(text string) error {
 	return nil
 }
 
+func matchesAll(text string) bool { return text == ".*" || text == "^.*" || text == ".*$" }
+
 // compile gives a pattern its meaning as a permission (RabbitMQ's): it matches
 // anywhere in a name, the empty one the empty name only.
 func compile(text string) (matcher, error) {
-	switch text {
-	case "":
-		text = "^$"
-	case ".*", "^.*", ".*$":
+	if matchesAll(text) {
 		return matcher{all: true}, nil
+	}
+	if text == "" {
+		text = "^$"
 	}
 	re, err := pattern.Compile(text)
 	if err != nil {

@@ -124,6 +124,20 @@ func (r *Rights) MayNothing(act kernel.Action) bool {
 		!slices.ContainsFunc(r.rules, func(p rule) bool { return !p.acts[act].empty })
 }
 
+// MayReadAll reports whether one rule plainly allows reading every message of the tenant: its pattern
+// is ".*", and no topic permission or MQTT rule restricts it.
+func (r *Rights) MayReadAll() bool {
+	if r == nil || r.all || r.delegation != nil || r.HasMQTTRules() {
+		return r != nil && r.all
+	}
+	restricted := false
+	if r.id.Grant == nil {
+		r.dir.src.TopicPermissionsOf(r.id.Tenant, r.id.User, func(p *kernel.TopicPermission) { restricted = restricted || !matchesAll(p.Read) })
+	}
+	restricts := func(t kernel.TopicRule) bool { return !matchesAll(t.Read) }
+	return !restricted && slices.ContainsFunc(r.rules, func(p rule) bool { return p.acts[kernel.Read].all && !slices.ContainsFunc(p.topics, restricts) })
+}
+
 // MayKey reports whether the topic permission at an exchange lets the user publish
 // with a routing key (kernel.Write) or bind with it (kernel.Read). The caller checks
 // the permission on the exchange itself with MayExchange. For MQTT names use MayName.

@@ -171,6 +171,15 @@ func (f *FrameReader) makeRoom(n int) {
 	}
 }
 
+// CutFrame splits the first frame off b without checking it. ok is false unless it is complete.
+func CutFrame(b []byte) (fr Frame, rest []byte, ok bool) {
+	if len(b) < FrameOverhead || uint64(binary.BigEndian.Uint32(b[3:])) > uint64(len(b)-FrameOverhead) {
+		return Frame{}, nil, false
+	}
+	end := frameHeadSize + int(binary.BigEndian.Uint32(b[3:]))
+	return Frame{Type: b[0], Channel: binary.BigEndian.Uint16(b[1:]), Payload: b[frameHeadSize:end]}, b[end+1:], true
+}
+
 // beginFrame appends a frame's head; endFrame fills in its size.
 func beginFrame(b []byte, kind byte, channel uint16) ([]byte, int) {
 	start := len(b)

@@ -2102,6 +2102,456 @@ func (x *ClientEvent) GetCount() int32 {
 	return 0
 }
 
+type StartTraceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Owner         []byte                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	User          []byte                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	ClientId      []byte                 `protobuf:"bytes,5,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	Duration      int64                  `protobuf:"varint,6,opt,name=duration,proto3" json:"duration,omitempty"` // nanoseconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartTraceRequest) Reset() {
+	*x = StartTraceRequest{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartTraceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartTraceRequest) ProtoMessage() {}
+
+func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartTraceRequest.ProtoReflect.Descriptor instead.
+func (*StartTraceRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *StartTraceRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *StartTraceRequest) GetOwner() []byte {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *StartTraceRequest) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *StartTraceRequest) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *StartTraceRequest) GetClientId() []byte {
+	if x != nil {
+		return x.ClientId
+	}
+	return nil
+}
+
+func (x *StartTraceRequest) GetDuration() int64 {
+	if x != nil {
+		return x.Duration
+	}
+	return 0
+}
+
+type ReadTraceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Owner         []byte                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	From          map[string]uint64      `protobuf:"bytes,3,rep,name=from,proto3" json:"from,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // positions by node.id setting
+	Stop          bool                   `protobuf:"varint,4,opt,name=stop,proto3" json:"stop,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadTraceRequest) Reset() {
+	*x = ReadTraceRequest{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadTraceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadTraceRequest) ProtoMessage() {}
+
+func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadTraceRequest.ProtoReflect.Descriptor instead.
+func (*ReadTraceRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ReadTraceRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReadTraceRequest) GetOwner() []byte {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *ReadTraceRequest) GetFrom() map[string]uint64 {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *ReadTraceRequest) GetStop() bool {
+	if x != nil {
+		return x.Stop
+	}
+	return false
+}
+
+// TracePart is the packettrace.Batch of one node.
+type TracePart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the node.id setting
+	Found         bool                   `protobuf:"varint,2,opt,name=found,proto3" json:"found,omitempty"`
+	Packets       []*TracedPacket        `protobuf:"bytes,3,rep,name=packets,proto3" json:"packets,omitempty"`
+	Next          uint64                 `protobuf:"varint,4,opt,name=next,proto3" json:"next,omitempty"`
+	Skipped       uint64                 `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Ended         bool                   `protobuf:"varint,6,opt,name=ended,proto3" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TracePart) Reset() {
+	*x = TracePart{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TracePart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TracePart) ProtoMessage() {}
+
+func (x *TracePart) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TracePart.ProtoReflect.Descriptor instead.
+func (*TracePart) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *TracePart) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *TracePart) GetFound() bool {
+	if x != nil {
+		return x.Found
+	}
+	return false
+}
+
+func (x *TracePart) GetPackets() []*TracedPacket {
+	if x != nil {
+		return x.Packets
+	}
+	return nil
+}
+
+func (x *TracePart) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+func (x *TracePart) GetSkipped() uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+func (x *TracePart) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+// TracedPacket is packettrace.Packet.
+type TracedPacket struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"` // Unix nanoseconds
+	Protocol      string                 `protobuf:"bytes,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	User          []byte                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	ClientId      []byte                 `protobuf:"bytes,5,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	Remote        string                 `protobuf:"bytes,6,opt,name=remote,proto3" json:"remote,omitempty"`
+	Direction     string                 `protobuf:"bytes,7,opt,name=direction,proto3" json:"direction,omitempty"`
+	Name          string                 `protobuf:"bytes,8,opt,name=name,proto3" json:"name,omitempty"`
+	Size          int64                  `protobuf:"varint,9,opt,name=size,proto3" json:"size,omitempty"`
+	Fields        string                 `protobuf:"bytes,10,opt,name=fields,proto3" json:"fields,omitempty"`
+	Content       string                 `protobuf:"bytes,11,opt,name=content,proto3" json:"content,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TracedPacket) Reset() {
+	*x = TracedPacket{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TracedPacket) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TracedPacket) ProtoMessage() {}
+
+func (x *TracedPacket) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TracedPacket.ProtoReflect.Descriptor instead.
+func (*TracedPacket) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *TracedPacket) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *TracedPacket) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *TracedPacket) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *TracedPacket) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *TracedPacket) GetClientId() []byte {
+	if x != nil {
+		return x.ClientId
+	}
+	return nil
+}
+
+func (x *TracedPacket) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *TracedPacket) GetDirection() string {
+	if x != nil {
+		return x.Direction
+	}
+	return ""
+}
+
+func (x *TracedPacket) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TracedPacket) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *TracedPacket) GetFields() string {
+	if x != nil {
+		return x.Fields
+	}
+	return ""
+}
+
+func (x *TracedPacket) GetContent() string {
+	if x != nil {
+		return x.Content
+	}
+	return ""
+}
+
+type DiagnosticsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cpu           int64                  `protobuf:"varint,1,opt,name=cpu,proto3" json:"cpu,omitempty"` // the length of the CPU profile in nanoseconds; 0 omits it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiagnosticsRequest) Reset() {
+	*x = DiagnosticsRequest{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiagnosticsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiagnosticsRequest) ProtoMessage() {}
+
+func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiagnosticsRequest.ProtoReflect.Descriptor instead.
+func (*DiagnosticsRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *DiagnosticsRequest) GetCpu() int64 {
+	if x != nil {
+		return x.Cpu
+	}
+	return 0
+}
+
+type DiagnosticFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         map[string][]byte      `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiagnosticFiles) Reset() {
+	*x = DiagnosticFiles{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiagnosticFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiagnosticFiles) ProtoMessage() {}
+
+func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiagnosticFiles.ProtoReflect.Descriptor instead.
+func (*DiagnosticFiles) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *DiagnosticFiles) GetFiles() map[string][]byte {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 type LogLevelRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Level         string                 `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"` // the new level; empty changes nothing
@@ -2112,7 +2562,7 @@ type LogLevelRequest struct {
 
 func (x *LogLevelRequest) Reset() {
 	*x = LogLevelRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2574,7 @@ func (x *LogLevelRequest) String() string {
 func (*LogLevelRequest) ProtoMessage() {}
 
 func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2587,7 @@ func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
 func (*LogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LogLevelRequest) GetLevel() string {
@@ -2164,7 +2614,7 @@ type NodeLogLevel struct {
 
 func (x *NodeLogLevel) Reset() {
 	*x = NodeLogLevel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2626,7 @@ func (x *NodeLogLevel) String() string {
 func (*NodeLogLevel) ProtoMessage() {}
 
 func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2639,7 @@ func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
 func (*NodeLogLevel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeLogLevel) GetNode() string {
@@ -2216,7 +2666,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2678,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2691,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -2269,7 +2719,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2731,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2744,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -2330,7 +2780,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2792,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2805,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -2389,7 +2839,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2401,7 +2851,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2414,7 +2864,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -2435,7 +2885,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2897,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,7 +2910,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -2497,7 +2947,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2509,7 +2959,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2522,7 +2972,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -2552,7 +3002,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2564,7 +3014,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2577,7 +3027,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -2622,7 +3072,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +3084,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +3097,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Traffic) GetNode() string {
@@ -2694,7 +3144,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +3156,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +3169,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -2796,7 +3246,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +3258,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +3271,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -2946,7 +3396,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2958,7 +3408,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2971,7 +3421,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -3169,7 +3619,50 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x04kind\x18\b \x01(\tR\x04kind\x12\x16\n" +
 	"\x06reason\x18\t \x01(\fR\x06reason\x12\x14\n" +
 	"\x05count\x18\n" +
-	" \x01(\x05R\x05count\";\n" +
+	" \x01(\x05R\x05count\"\x9e\x01\n" +
+	"\x11StartTraceRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\fR\x05owner\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\fR\x06tenant\x12\x12\n" +
+	"\x04user\x18\x04 \x01(\fR\x04user\x12\x1b\n" +
+	"\tclient_id\x18\x05 \x01(\fR\bclientId\x12\x1a\n" +
+	"\bduration\x18\x06 \x01(\x03R\bduration\"\xc5\x01\n" +
+	"\x10ReadTraceRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\fR\x05owner\x12>\n" +
+	"\x04from\x18\x03 \x03(\v2*.trivium.status.ReadTraceRequest.FromEntryR\x04from\x12\x12\n" +
+	"\x04stop\x18\x04 \x01(\bR\x04stop\x1a7\n" +
+	"\tFromEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb1\x01\n" +
+	"\tTracePart\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05found\x18\x02 \x01(\bR\x05found\x126\n" +
+	"\apackets\x18\x03 \x03(\v2\x1c.trivium.status.TracedPacketR\apackets\x12\x12\n" +
+	"\x04next\x18\x04 \x01(\x04R\x04next\x12\x18\n" +
+	"\askipped\x18\x05 \x01(\x04R\askipped\x12\x14\n" +
+	"\x05ended\x18\x06 \x01(\bR\x05ended\"\x97\x02\n" +
+	"\fTracedPacket\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x1a\n" +
+	"\bprotocol\x18\x02 \x01(\tR\bprotocol\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\fR\x06tenant\x12\x12\n" +
+	"\x04user\x18\x04 \x01(\fR\x04user\x12\x1b\n" +
+	"\tclient_id\x18\x05 \x01(\fR\bclientId\x12\x16\n" +
+	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x1c\n" +
+	"\tdirection\x18\a \x01(\tR\tdirection\x12\x12\n" +
+	"\x04name\x18\b \x01(\tR\x04name\x12\x12\n" +
+	"\x04size\x18\t \x01(\x03R\x04size\x12\x16\n" +
+	"\x06fields\x18\n" +
+	" \x01(\tR\x06fields\x12\x18\n" +
+	"\acontent\x18\v \x01(\tR\acontent\"&\n" +
+	"\x12DiagnosticsRequest\x12\x10\n" +
+	"\x03cpu\x18\x01 \x01(\x03R\x03cpu\"\x8d\x01\n" +
+	"\x0fDiagnosticFiles\x12@\n" +
+	"\x05files\x18\x01 \x03(\v2*.trivium.status.DiagnosticFiles.FilesEntryR\x05files\x1a8\n" +
+	"\n" +
+	"FilesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\";\n" +
 	"\x0fLogLevelRequest\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\tR\x05level\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\"8\n" +
@@ -3254,7 +3747,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\vShareGroups\x12\".trivium.status.ShareGroupsRequest\x1a\x1e.trivium.status.ShareGroupList\x12B\n" +
 	"\x06Topics\x12\x1d.trivium.status.TopicsRequest\x1a\x19.trivium.status.TopicList\x12F\n" +
 	"\aBacklog\x12\x1e.trivium.status.BacklogRequest\x1a\x1b.trivium.status.BacklogSize\x12A\n" +
-	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList2\xa1\x05\n" +
+	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList2\x87\a\n" +
 	"\aProcess\x12Q\n" +
 	"\vConnections\x12\".trivium.status.ConnectionsRequest\x1a\x1e.trivium.status.ConnectionList\x12F\n" +
 	"\x0fCloseConnection\x12\x1c.trivium.status.CloseRequest\x1a\x15.trivium.kernel.Empty\x12B\n" +
@@ -3263,7 +3756,11 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x06Totals\x12\x1d.trivium.status.TotalsRequest\x1a\x1a.trivium.status.NodeTotals\x12:\n" +
 	"\x04Node\x12\x15.trivium.kernel.Empty\x1a\x1b.trivium.status.NodeFigures\x12T\n" +
 	"\fClientEvents\x12#.trivium.status.ClientEventsRequest\x1a\x1f.trivium.status.ClientEventList\x12I\n" +
-	"\bLogLevel\x12\x1f.trivium.status.LogLevelRequest\x1a\x1c.trivium.status.NodeLogLevel\x12S\n" +
+	"\bLogLevel\x12\x1f.trivium.status.LogLevelRequest\x1a\x1c.trivium.status.NodeLogLevel\x12F\n" +
+	"\n" +
+	"StartTrace\x12!.trivium.status.StartTraceRequest\x1a\x15.trivium.kernel.Empty\x12H\n" +
+	"\tReadTrace\x12 .trivium.status.ReadTraceRequest\x1a\x19.trivium.status.TracePart\x12R\n" +
+	"\vDiagnostics\x12\".trivium.status.DiagnosticsRequest\x1a\x1f.trivium.status.DiagnosticFiles\x12S\n" +
 	"\vSubscribers\x12#.trivium.session.SubscribersRequest\x1a\x1f.trivium.session.SubscriberListB=Z;github.com/trivium-mq/trivium/kernel/broker/status/statuspbb\x06proto3"
 
 var (
@@ -3278,7 +3775,7 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
 	(*LossList)(nil),                     // 1: trivium.status.LossList
@@ -3308,45 +3805,53 @@ var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*ClientEventsRequest)(nil),          // 25: trivium.status.ClientEventsRequest
 	(*ClientEventList)(nil),              // 26: trivium.status.ClientEventList
 	(*ClientEvent)(nil),                  // 27: trivium.status.ClientEvent
-	(*LogLevelRequest)(nil),              // 28: trivium.status.LogLevelRequest
-	(*NodeLogLevel)(nil),                 // 29: trivium.status.NodeLogLevel
-	(*CloseRequest)(nil),                 // 30: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 31: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 32: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 33: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 34: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 35: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 36: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 37: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 38: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 39: trivium.status.NodeFigures
-	(*Listener)(nil),                     // 40: trivium.status.Listener
-	nil,                                  // 41: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 42: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 43: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 44: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 45: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 46: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 47: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 48: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 49: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 50: trivium.session.SubscriberList
+	(*StartTraceRequest)(nil),            // 28: trivium.status.StartTraceRequest
+	(*ReadTraceRequest)(nil),             // 29: trivium.status.ReadTraceRequest
+	(*TracePart)(nil),                    // 30: trivium.status.TracePart
+	(*TracedPacket)(nil),                 // 31: trivium.status.TracedPacket
+	(*DiagnosticsRequest)(nil),           // 32: trivium.status.DiagnosticsRequest
+	(*DiagnosticFiles)(nil),              // 33: trivium.status.DiagnosticFiles
+	(*LogLevelRequest)(nil),              // 34: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 35: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 36: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 37: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 38: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 39: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 40: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 41: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 42: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 43: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 44: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 45: trivium.status.NodeFigures
+	(*Listener)(nil),                     // 46: trivium.status.Listener
+	nil,                                  // 47: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 48: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 49: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 50: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),       // 51: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 52: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 53: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 54: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil),   // 55: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),               // 56: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 57: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 58: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	43, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	51, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
 	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
 	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
 	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	44, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	52, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
 	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
 	8,  // 10: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	44, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	45, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	45, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	52, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	53, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	53, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
 	15, // 14: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
 	3,  // 15: trivium.status.Topic.measure:type_name -> trivium.status.Measure
 	16, // 16: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
@@ -3355,55 +3860,64 @@ var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	21, // 19: trivium.status.Connection.remote:type_name -> trivium.status.Address
 	21, // 20: trivium.status.Connection.local:type_name -> trivium.status.Address
 	22, // 21: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	46, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	54, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
 	3,  // 23: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
 	23, // 24: trivium.status.Connection.channels:type_name -> trivium.status.Channel
 	24, // 25: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
 	3,  // 26: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	47, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	46, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	55, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	54, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
 	27, // 29: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
 	21, // 30: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	34, // 31: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	3,  // 32: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	37, // 33: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	38, // 34: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	41, // 35: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	42, // 36: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	40, // 37: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	21, // 38: trivium.status.Listener.address:type_name -> trivium.status.Address
-	3,  // 39: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	4,  // 40: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	13, // 41: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	17, // 42: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	0,  // 43: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	18, // 44: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	30, // 45: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	31, // 46: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	48, // 47: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	35, // 48: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	48, // 49: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	25, // 50: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	28, // 51: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	49, // 52: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	6,  // 53: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	14, // 54: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	10, // 55: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	1,  // 56: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	19, // 57: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	48, // 58: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	32, // 59: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	33, // 60: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	36, // 61: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	39, // 62: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	26, // 63: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	29, // 64: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	50, // 65: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	53, // [53:66] is the sub-list for method output_type
-	40, // [40:53] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	47, // 31: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	31, // 32: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
+	48, // 33: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	40, // 34: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	3,  // 35: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	43, // 36: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	44, // 37: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	49, // 38: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	50, // 39: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	46, // 40: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	21, // 41: trivium.status.Listener.address:type_name -> trivium.status.Address
+	3,  // 42: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	4,  // 43: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	13, // 44: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	17, // 45: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	0,  // 46: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	18, // 47: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	36, // 48: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	37, // 49: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	56, // 50: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	41, // 51: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	56, // 52: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	25, // 53: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	34, // 54: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	28, // 55: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	29, // 56: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	32, // 57: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	57, // 58: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	6,  // 59: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	14, // 60: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	10, // 61: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	1,  // 62: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	19, // 63: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	56, // 64: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	38, // 65: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	39, // 66: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	42, // 67: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	45, // 68: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	26, // 69: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	35, // 70: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	56, // 71: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	30, // 72: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	33, // 73: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	58, // 74: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	59, // [59:75] is the sub-list for method output_type
+	43, // [43:59] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -3418,7 +3932,7 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   43,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -253,6 +253,9 @@ const (
 	Process_Node_FullMethodName            = "/trivium.status.Process/Node"
 	Process_ClientEvents_FullMethodName    = "/trivium.status.Process/ClientEvents"
 	Process_LogLevel_FullMethodName        = "/trivium.status.Process/LogLevel"
+	Process_StartTrace_FullMethodName      = "/trivium.status.Process/StartTrace"
+	Process_ReadTrace_FullMethodName       = "/trivium.status.Process/ReadTrace"
+	Process_Diagnostics_FullMethodName     = "/trivium.status.Process/Diagnostics"
 	Process_Subscribers_FullMethodName     = "/trivium.status.Process/Subscribers"
 )
 
@@ -272,6 +275,12 @@ type ProcessClient interface {
 	ClientEvents(ctx context.Context, in *ClientEventsRequest, opts ...grpc.CallOption) (*ClientEventList, error)
 	// LogLevel returns the node's log level, after changing it if the request says so.
 	LogLevel(ctx context.Context, in *LogLevelRequest, opts ...grpc.CallOption) (*NodeLogLevel, error)
+	// StartTrace is packettrace.Tracer.Start.
+	StartTrace(ctx context.Context, in *StartTraceRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
+	// ReadTrace is packettrace.Tracer.Read, or Stop if the request says so.
+	ReadTrace(ctx context.Context, in *ReadTraceRequest, opts ...grpc.CallOption) (*TracePart, error)
+	// Diagnostics returns the node's files for a debug bundle.
+	Diagnostics(ctx context.Context, in *DiagnosticsRequest, opts ...grpc.CallOption) (*DiagnosticFiles, error)
 	// Subscribers searches the node's non-durable subscriptions.
 	Subscribers(ctx context.Context, in *sessionpb.SubscribersRequest, opts ...grpc.CallOption) (*sessionpb.SubscriberList, error)
 }
@@ -364,6 +373,36 @@ func (c *processClient) LogLevel(ctx context.Context, in *LogLevelRequest, opts 
 	return out, nil
 }
 
+func (c *processClient) StartTrace(ctx context.Context, in *StartTraceRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(kernelpb.Empty)
+	err := c.cc.Invoke(ctx, Process_StartTrace_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *processClient) ReadTrace(ctx context.Context, in *ReadTraceRequest, opts ...grpc.CallOption) (*TracePart, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TracePart)
+	err := c.cc.Invoke(ctx, Process_ReadTrace_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *processClient) Diagnostics(ctx context.Context, in *DiagnosticsRequest, opts ...grpc.CallOption) (*DiagnosticFiles, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiagnosticFiles)
+	err := c.cc.Invoke(ctx, Process_Diagnostics_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *processClient) Subscribers(ctx context.Context, in *sessionpb.SubscribersRequest, opts ...grpc.CallOption) (*sessionpb.SubscriberList, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(sessionpb.SubscriberList)
@@ -390,6 +429,12 @@ type ProcessServer interface {
 	ClientEvents(context.Context, *ClientEventsRequest) (*ClientEventList, error)
 	// LogLevel returns the node's log level, after changing it if the request says so.
 	LogLevel(context.Context, *LogLevelRequest) (*NodeLogLevel, error)
+	// StartTrace is packettrace.Tracer.Start.
+	StartTrace(context.Context, *StartTraceRequest) (*kernelpb.Empty, error)
+	// ReadTrace is packettrace.Tracer.Read, or Stop if the request says so.
+	ReadTrace(context.Context, *ReadTraceRequest) (*TracePart, error)
+	// Diagnostics returns the node's files for a debug bundle.
+	Diagnostics(context.Context, *DiagnosticsRequest) (*DiagnosticFiles, error)
 	// Subscribers searches the node's non-durable subscriptions.
 	Subscribers(context.Context, *sessionpb.SubscribersRequest) (*sessionpb.SubscriberList, error)
 }
@@ -424,6 +469,15 @@ func (UnimplementedProcessServer) ClientEvents(context.Context, *ClientEventsReq
 }
 func (UnimplementedProcessServer) LogLevel(context.Context, *LogLevelRequest) (*NodeLogLevel, error) {
 	return nil, status.Error(codes.Unimplemented, "method LogLevel not implemented")
+}
+func (UnimplementedProcessServer) StartTrace(context.Context, *StartTraceRequest) (*kernelpb.Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method StartTrace not implemented")
+}
+func (UnimplementedProcessServer) ReadTrace(context.Context, *ReadTraceRequest) (*TracePart, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadTrace not implemented")
+}
+func (UnimplementedProcessServer) Diagnostics(context.Context, *DiagnosticsRequest) (*DiagnosticFiles, error) {
+	return nil, status.Error(codes.Unimplemented, "method Diagnostics not implemented")
 }
 func (UnimplementedProcessServer) Subscribers(context.Context, *sessionpb.SubscribersRequest) (*sessionpb.SubscriberList, error) {
 	return nil, status.Error(codes.Unimplemented, "method Subscribers not implemented")
@@ -592,6 +646,60 @@ func _Process_LogLevel_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Process_StartTrace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartTraceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProcessServer).StartTrace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Process_StartTrace_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProcessServer).StartTrace(ctx, req.(*StartTraceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Process_ReadTrace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadTraceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProcessServer).ReadTrace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Process_ReadTrace_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProcessServer).ReadTrace(ctx, req.(*ReadTraceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Process_Diagnostics_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiagnosticsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ProcessServer).Diagnostics(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Process_Diagnostics_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ProcessServer).Diagnostics(ctx, req.(*DiagnosticsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Process_Subscribers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(sessionpb.SubscribersRequest)
 	if err := dec(in); err != nil {
@@ -648,6 +756,18 @@ var Process_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "LogLevel",
 			Handler:    _Process_LogLevel_Handler,
+		},
+		{
+			MethodName: "StartTrace",
+			Handler:    _Process_StartTrace_Handler,
+		},
+		{
+			MethodName: "ReadTrace",
+			Handler:    _Process_ReadTrace_Handler,
+		},
+		{
+			MethodName: "Diagnostics",
+			Handler:    _Process_Diagnostics_Handler,
 		},
 		{
 			MethodName: "Subscribers",

@@ -20,6 +20,7 @@ import { Memory } from "./pages/memory.js";
 import { Quotas } from "./pages/quotas.js";
 import { RouteTest } from "./pages/route-test.js";
 import { Routes } from "./pages/routes.js";
+import { Trace } from "./pages/trace.js";
 import { Transactions } from "./pages/transactions.js";
 import { Shovels } from "./pages/shovels.js";
 import { Identities, Role, Roles } from "./pages/roles.js";
@@ -44,6 +45,7 @@ const sections = {
     { segment: "connections", title: "Connections", icon: "plug", list: Connections, detail: Connection },
     { segment: "sessions", title: "MQTT sessions", icon: "radio-tower", list: Sessions, detail: Session },
     { segment: "events", title: "Client events", icon: "unplug", list: ClientEvents },
+    { segment: "trace", title: "Trace", icon: "play", list: Trace, role: "administrator" },
     { segment: "groups", title: "Kafka groups", icon: "users-round", list: KafkaGroups, detail: KafkaGroup },
     { segment: "transactions", title: "Transactions", icon: "git-commit-horizontal", list: Transactions },
   ],

@@ -1,5 +1,5 @@
 // Recent connects, disconnects and refusals of clients.
-import { useApi, withQuery } from "../api.js";
+import { hasRole, useApi, withQuery } from "../api.js";
 import { Badge, Card, Empty, Link, Loaded, Muted, Page, Protocol, Search, Table, html, vhostColumn } from "../components.js";
 import { count, dateTime } from "../format.js";
 import { route, setQuery } from "../state.js";
@@ -44,7 +44,8 @@ function EventTable({ filter }) {
 /** The events of one client, for its own page. */
 export function RecentEvents({ vhost, clientID }) {
   return html`
-    <${Card} title="Recent events" actions=${html`<${Link} to=${["route-test"]} query=${{ client: clientID, vhost }}>Test a topic for this client<//>`}>
+    <${Card} title="Recent events" actions=${html`${hasRole("administrator") && html`<${Link} to=${["trace"]} query=${{ client: clientID, vhost }}>Trace its packets<//>`}
+      <${Link} to=${["route-test"]} query=${{ client: clientID, vhost }}>Test a topic for this client<//>`}>
       <${EventTable} filter=${{ vhost, client_id: clientID }} />
     <//>`;
 }

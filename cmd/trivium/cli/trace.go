@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// tracePoll is the time between reads of a trace that has few packets.
+const tracePoll = 200 * time.Millisecond
+
+func (a *app) traceCommand() *cobra.Command {
+	var user, clientID string
+	var duration time.Duration
+	cmd := a.verb("trace", "Show the packets of a client or user", 0, 0, func(c *client, _ []string) error {
+		if user == "" && clientID == "" {
+			return usage("trace: give --client-id or --of-user")
+		}
+		if a.format != "table" && a.format != "json" {
+			return usage("trace: --output must be table or json")
+		}
+		interrupted, stop := signal.NotifyContext(c.ctx, os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		context.AfterFunc(interrupted, stop) // a second signal ends the process
+		var started struct {
+			ID      string   `json:"id"`
+			Missing []string `json:"missing_nodes"`
+		}
+		body := map[string]any{"vhost": a.tenant, "user": user, "client_id": clientID, "seconds": int64((duration + time.Second - 1) / time.Second)}
+		if err := c.do(http.MethodPost, "traces", body, &started, nil); err != nil {
+			return err
+		}
+		fmt.Fprintf(os.Stderr, "tracing for %v; press Ctrl-C to stop\n", duration)
+		p := &tracePrinter{app: a, peers: map[string]bool{}, warned: map[string]bool{}}
+		p.warnMissing(started.Missing)
+		return p.follow(interrupted, c, path("traces", started.ID))
+	})
+	cmd.Long = "Show the AMQP, MQTT or Kafka packets of one client or user on all nodes, including those of connections\n" +
+		"that are open already and of refused logins. --tenant narrows the trace to one tenant.\n\n" +
+		"This needs the administrator tag and is audited. Credentials are never shown. The content of messages is\n" +
+		"shown if you may read everything in the client's tenant. With --output json, each line is a packet."
+	cmd.Flags().StringVar(&clientID, "client-id", "", "MQTT or Kafka client `ID`, or AMQP connection name")
+	cmd.Flags().StringVar(&user, "of-user", "", "`name` of the user whose connections to trace")
+	cmd.Flags().DurationVar(&duration, "duration", time.Minute, "length of the trace, at most 1h")
+	return cmd
+}
+
+// tracePrinter prints the packets of a trace.
+type tracePrinter struct {
+	*app
+	peers   map[string]bool // connections whose client has been named
+	warned  map[string]bool
+	skipped uint64
+}
+
+// follow prints packets until the trace ends. It stops the trace when interrupted is done.
+func (p *tracePrinter) follow(interrupted context.Context, c *client, at string) error {
+	stop := interrupted.Done()
+	for cursor := ""; ; {
+		var page struct {
+			Packets rawList  `json:"packets"`
+			Cursor  string   `json:"cursor"`
+			Ended   bool     `json:"ended"`
+			Skipped uint64   `json:"skipped"`
+			Missing []string `json:"missing_nodes"`
+		}
+		if err := c.get(at+"?cursor="+url.QueryEscape(cursor), &page); err != nil {
+			return err
+		}
+		for _, packet := range page.Packets {
+			if err := p.printPacket(packet); err != nil {
+				_ = c.remove(at) // it ends by itself otherwise
+				return err
+			}
+		}
+		if page.Skipped > p.skipped {
+			fmt.Fprintf(os.Stderr, "trivium: skipped %d packets that came faster than they could be shown\n", page.Skipped-p.skipped)
+			p.skipped = page.Skipped
+		}
+		p.warnMissing(page.Missing)
+		if page.Ended {
+			return nil
+		}
+		cursor = page.Cursor
+		select {
+		case <-stop:
+			stop = nil
+			if err := c.remove(at); err != nil {
+				return err
+			}
+		case <-time.After(tracePoll / time.Duration(1+len(page.Packets)/100)):
+		}
+	}
+}
+
+func (p *tracePrinter) warnMissing(nodes []string) {
+	for _, node := range nodes {
+		p.warnOnce("node " + cell(node) + " does not answer; the packets of its clients may be missing")
+	}
+}
+
+func (p *tracePrinter) warnOnce(text string) {
+	if !p.warned[text] {
+		p.warned[text] = true
+		fmt.Fprintln(os.Stderr, "trivium: "+text)
+	}
+}
+
+func (p *tracePrinter) printPacket(raw json.RawMessage) error {
+	if p.format == "json" {
+		_, err := fmt.Fprintf(p.out, "%s\n", raw)
+		return err
+	}
+	var packet struct {
+		Time                                      time.Time
+		Node, Protocol, VHost, User, Peer, Packet string
+		Direction, Fields, Content                string
+		ClientID                                  string `json:"client_id"`
+		Hidden                                    bool   `json:"content_hidden"`
+	}
+	if err := json.Unmarshal(raw, &packet); err != nil {
+		return err
+	}
+	prefix := packet.Time.Local().Format("15:04:05.000") + " " + cell(packet.Peer)
+	if !p.peers[packet.Peer] {
+		p.peers[packet.Peer] = true
+		fmt.Fprintf(p.out, "%s    %s client %q, user %q, tenant %q, node %s\n", prefix, packet.Protocol, packet.ClientID, packet.User, packet.VHost, cell(packet.Node))
+	}
+	if packet.Hidden {
+		p.warnOnce(fmt.Sprintf("the content of messages is hidden, because you may not read everything in tenant %q", packet.VHost))
+	}
+	arrow := map[string]string{"in": "->", "out": "<-", "event": "--"}[packet.Direction]
+	line := slices.DeleteFunc([]string{prefix, arrow, packet.Packet, packet.Fields, packet.Content}, func(s string) bool { return s == "" })
+	_, err := fmt.Fprintln(p.out, strings.Join(line, " "))
+	return err
+}

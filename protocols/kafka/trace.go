@@ -1,0 +1,145 @@
+package kafka
+
+import (
+	"bytes"
+	"reflect"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
+)
+
+const (
+	// maxTracedResponse is the size in bytes of the largest response whose fields a trace shows.
+	maxTracedResponse = 4 << 20
+	// maxTracedBatch is the size in bytes of the largest compressed batch whose records a trace shows.
+	maxTracedBatch = 64 << 10
+	// bareSASLName names the messages of a SASL exchange without request headers.
+	bareSASLName = "SASL"
+)
+
+// traceRequest traces a request, which need not be valid.
+func (c *conn) traceRequest(frame []byte) {
+	c.tap.Add(packettrace.In, len(frame)+4, func(d *packettrace.Description) {
+		if c.auth.bare {
+			d.Name = bareSASLName
+			return
+		}
+		h, rest, err := parseHeader(frame)
+		if err != nil {
+			d.Name = "invalid request"
+			return
+		}
+		describeHeader(d, h)
+		a, known := apis[h.key]
+		if !known || h.version < a.min || h.version > a.max || decodedSize(h.key, len(frame)) > 0 || c.client == nil && len(frame) > smallFrame {
+			return
+		}
+		if req, err := decode(h, rest); err == nil {
+			c.describeBody(d, h.key, req)
+		}
+	})
+}
+
+// traceResponse traces the response to a request. bufs starts with the size field. The writer calls it.
+func (c *conn) traceResponse(h header, bufs ...[]byte) {
+	size := 0
+	for _, b := range bufs {
+		size += len(b)
+	}
+	c.tap.Add(packettrace.Out, size, func(d *packettrace.Description) {
+		if h.key == keyBareSASL {
+			d.Name = bareSASLName
+			return
+		}
+		describeHeader(d, h)
+		if size > maxTracedResponse || h.version > apis[h.key].max {
+			return
+		}
+		resp := kmsg.ResponseForKey(h.key)
+		resp.SetVersion(h.version)
+		start := len(appendHeader(nil, 0, resp.IsFlexible() && h.key != keyApiVersions))
+		if frame := bytes.Join(bufs, nil); len(frame) >= start && resp.ReadFrom(frame[start:]) == nil {
+			c.describeBody(d, h.key, resp)
+		}
+	})
+}
+
+func describeHeader(d *packettrace.Description, h header) {
+	d.Name = apiName(h.key)
+	d.Fields.Value("version", h.version)
+	d.Fields.Value("correlation_id", h.correlation)
+}
+
+// describeBody describes a request or response. Pairs.Struct shows no byte slices, which hold SASL messages.
+func (c *conn) describeBody(d *packettrace.Description, key int16, body any) {
+	altersConfigs := kmsg.Key(key) == kmsg.AlterConfigs || kmsg.Key(key) == kmsg.IncrementalAlterConfigs
+	d.Fields.Struct(body, func(name string, value reflect.Value) bool {
+		switch name {
+		case "version", "unknown_tags", "api_keys":
+			return true
+		case "throttle_millis":
+			return value.IsZero()
+		case "error_code", "acknowledge_error_code":
+			if code := int16(value.Int()); code != 0 {
+				d.Fields.Value(name, kerr.TypedErrorForCode(code).Message)
+			}
+			return true
+		case "topic_id": // occurs in responses only after the login, which has set c.client
+			if id, _ := value.Interface().([16]byte); c.client != nil {
+				if t, ok := c.client.topics.TopicByID(id); ok {
+					d.Fields.Text(name, t.Name)
+					return true
+				}
+			}
+		case "value": // a broker setting may be a password
+			return altersConfigs
+		case "records", "record_batches":
+			if batches, ok := value.Interface().([]byte); ok {
+				describeRecords(&d.Content, batches)
+			}
+		}
+		return false
+	})
+}
+
+// describeRecords describes the first records of a sequence of batches.
+func describeRecords(p *packettrace.Pairs, batches []byte) {
+	for len(batches) > 0 && !p.Full() {
+		batch, rest, err := kernel.SplitBatch(batches)
+		if err != nil {
+			return
+		}
+		if batch.Codec() != kernel.Uncompressed && len(batch) > maxTracedBatch {
+			p.Value("compressed_records", batch.Count())
+			return
+		}
+		_ = batch.EachRecord(func(v *kernel.View) bool { // the response reports an invalid batch
+			describeRecord(p, v)
+			return !p.Full()
+		})
+		if batches = rest; batch.Codec() != kernel.Uncompressed { // bounds the cost of decompression
+			p.Flag("...", len(rest) > 0)
+			return
+		}
+	}
+}
+
+func describeRecord(p *packettrace.Pairs, v *kernel.View) {
+	if v.IsControl() {
+		return
+	}
+	p.Group("record", func() {
+		p.Bytes("key", v.Key)
+		for headers := v.Headers(); ; {
+			name, value, ok := headers.Next()
+			if !ok {
+				break
+			}
+			p.Bytes(string(name), value)
+		}
+		p.Bytes("value", v.Value)
+	})
+}
