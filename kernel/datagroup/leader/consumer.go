@@ -67,10 +67,6 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	if err != nil {
 		return nil, err
 	}
-	if err := l.logHolder(m); err != nil {
-		m.Abandon()
-		return nil, err
-	}
 	m.reclaim(req.Held, holder, to)
 	return m, nil
 }

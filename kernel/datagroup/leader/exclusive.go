@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
-	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -72,27 +71,36 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 // enterAndLog is enter followed by the commits of the join. A join that could conflict waits for
 // them, because a consumer whose commit fails must not have caused another one to be refused.
 func (m *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err error) {
-	if m.req.Options.Pull { // it conflicts with no consumer and is not logged
-		return m.enter(to)
+	switch o := &m.req.Options; {
+	case o.Pull: // it conflicts with no consumer
+	case o.Exclusive:
+		m.g.entering.Lock()
+		defer m.g.entering.Unlock()
+	default:
+		m.g.entering.RLock()
+		defer m.g.entering.RUnlock()
 	}
-	var lock sync.Locker = &m.g.entering
-	if !m.req.Options.Exclusive {
-		lock = m.g.entering.RLocker()
-	}
-	lock.Lock()
-	defer lock.Unlock()
 	replaced, err = m.enter(to)
 	if err != nil {
 		return nil, err
 	}
-	err = m.l.markConsumed(m)
-	if err == nil {
-		err = m.l.logLastConsumer(m)
-	}
-	if err != nil {
+	if err = m.logJoin(); err != nil {
 		m.Abandon()
 	}
 	return replaced, err
+}
+
+// logJoin makes all commits that a consumer needs after it has entered.
+func (m *consumer) logJoin() error {
+	if !m.req.Options.Pull {
+		if err := m.l.markConsumed(m); err != nil {
+			return err
+		}
+		if err := m.l.logLastConsumer(m); err != nil {
+			return err
+		}
+	}
+	return m.l.logHolder(m)
 }
 
 // logLastConsumer logs a consumer that takes or ends exclusive use, before it receives records.

@@ -103,3 +103,28 @@ func TestPullDoesNotWaitForAnUncommittedJoin(t *testing.T) {
 	f.host.Lead(1, f.store, 0)
 	<-exclusive
 }
+
+// The first consumer of another node needs a commit even if it is not exclusive.
+func TestUncommittedHolderDoesNotRefuseAnotherConsumer(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	f.stallCommits()
+	id, err := f.leader.ShareGroup(q.topic.ID, q.name)
+	must(t, err)
+	first := make(chan error, 1)
+	go func() {
+		_, _, err := q.tryJoin(datagroup.JoinRequest{Connection: 7<<32 | 1, Remote: true})
+		first <- err
+	}()
+	until(t, "the first consumer has entered the store", func() bool { return len(f.leader.Consumers(id)) == 1 })
+	second := q.startJoin(kernel.ConsumerOptions{Exclusive: true})
+	until(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })
+	f.host.Lead(1, f.store, 0)
+
+	if err := <-first; err == nil {
+		t.Error("first Join without a commit = nil, want an error")
+	}
+	if err := <-second; !kernel.Unserved(err) {
+		t.Errorf("second Join = %v, want an error that lets it retry at the next leader", err)
+	}
+}
