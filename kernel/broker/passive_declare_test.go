@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
@@ -9,23 +10,21 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
-// A node reports a queue only once every node with a lease has it, also while its declaration is in progress.
+// A node reports a queue or exchange only once every node with a lease has it, also while its declaration
+// is in progress.
 func TestPassiveDeclareWaitsForOtherNodes(t *testing.T) {
 	_, _, peers := brokertest.ThreePeers(t)
 	declaring := brokertest.Connect(t, peers[0].Broker)
 	asking := brokertest.Connect(t, peers[1].Broker)
-	for i := range 20 {
-		name := fmt.Sprint("q", i)
+	check := func(name string, declare func(context.Context) error, find func() error) {
+		t.Helper()
 		before := peers[1].Controller.State().Revision()
 		ctx := brokertest.Soon(t)
 		declared := make(chan error, 1)
-		go func() {
-			_, err := declaring.DeclareQueue(ctx, topology.QueueSpec{Name: name, Durable: true})
-			declared <- err
-		}()
-		_, err := asking.Queue(name)
+		go func() { declared <- declare(ctx) }()
+		err := find()
 		for kernel.CodeOf(err) == kernel.CodeNotFound && ctx.Err() == nil {
-			_, err = asking.Queue(name)
+			err = find()
 		}
 		if err != nil {
 			t.Fatalf("passive declare of %s: %v", name, err)
@@ -36,5 +35,22 @@ func TestPassiveDeclareWaitsForOtherNodes(t *testing.T) {
 		if err := <-declared; err != nil {
 			t.Fatalf("declare %s: %v", name, err)
 		}
+	}
+	for i := range 20 {
+		queue := fmt.Sprint("queue", i)
+		check(queue, func(ctx context.Context) error {
+			_, err := declaring.DeclareQueue(ctx, topology.QueueSpec{Name: queue, Durable: true})
+			return err
+		}, func() error {
+			_, err := asking.Queue(queue)
+			return err
+		})
+		exchange := fmt.Sprint("exchange", i)
+		check(exchange, func(ctx context.Context) error {
+			return declaring.DeclareExchange(ctx, kernel.Exchange{Name: exchange, Type: kernel.Direct, Durable: true})
+		}, func() error {
+			_, err := asking.Exchange(exchange)
+			return err
+		})
 	}
 }

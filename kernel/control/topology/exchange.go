@@ -89,10 +89,17 @@ func (c *Client) Exchange(name string) (kernel.Exchange, error) {
 	var x kernel.Exchange
 	var found bool
 	err := c.call(func(ctx context.Context) error {
-		return c.s.confirmMissing(ctx, func() bool {
+		err := c.s.confirmMissing(ctx, func() bool {
 			x, _, found = c.tenant.Table().Exchange(name)
 			return found
 		})
+		if err != nil || !found {
+			return err
+		}
+		// The declaration may still be in progress. No node may report the exchange as missing afterwards.
+		declared := c.s.recent.revision(exchangeKey(c.tenant.Name(), name))
+		predeclared := c.s.recent.revision(exchangeKey(c.tenant.Name(), kernel.ExchangeDefault))
+		return c.s.cfg.Controller.AwaitComplete(ctx, max(declared, predeclared))
 	})
 	if err == nil && !found {
 		err = NoExchange(c.tenant.Name(), name)
