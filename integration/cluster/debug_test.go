@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -81,7 +82,7 @@ func TestDebugBundleHasAllNodesAndNoSecrets(t *testing.T) {
 	asked.API().Must(t, "PUT", "queues/%2F/orders", `{"durable": true}`)
 	publishBody(t, asked, secret, "orders")
 	asked.API().As("stranger", secret).Call(t, "GET", "whoami", nil) // the node logs that it cannot reach the service
-	wantCommand(t, asked, "debug bundle --user watcher --password "+secret, 1, "administrator")
+	asked.API().As("watcher", secret).Expect(t, http.StatusUnauthorized, "POST", "diagnostics/1", "{}")
 
 	collect := func(nodes string, want map[string]string) {
 		t.Helper()
