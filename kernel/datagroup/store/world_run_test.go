@@ -153,8 +153,22 @@ func (w *world) leader(d *wdata) *wlife {
 			return nil
 		}
 	}
-	w.failf("data group %d elected no leader", d.id)
+	var replicas []string
+	for _, n := range w.nodes {
+		replicas = append(replicas, n.replica(d).String())
+	}
+	w.failf("data group %d elected no leader: %q", d.id, replicas)
 	return nil
+}
+
+// String describes a replica, which may be nil, in failures.
+func (n *wlife) String() string {
+	if n == nil {
+		return "closed"
+	}
+	_, _, pending := n.g.LastSplit()
+	return fmt.Sprintf("term %d, leads %v, applied %d of %d, ready: %v, split pending %v, jobs %d, missing segments %v, Raft error %v",
+		n.raft.Term(), n.raft.Leads(), n.raft.AppliedIndex(), n.raft.LastIndex(), n.g.Ready(), pending, n.g.snapshots.Queued(), n.g.fsm.Log().Missing(), n.raft.Err)
 }
 
 // quiet advances time and runs all nodes until they are idle.

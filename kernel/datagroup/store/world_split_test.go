@@ -129,6 +129,8 @@ func (w *world) actOnSplits(n *wnode) {
 	case k < 30:
 		n.process.openSplitOff()
 	case !l.serves():
+	case l.raft.Leads() && l.view != d.owns(): // it takes appends for what has left
+		(&wplain{wconn{w: w, life: l, count: new(int)}}).act()
 	case k < 32 && w.splits.left > 0 && d.request == nil && (d.lastSplit == nil || d.lastSplit.to.ready):
 		w.splits.left--
 		w.splits.lastID++
@@ -187,7 +189,7 @@ func (w *world) disturbSplit(leader *wlife) {
 			other.crash()
 		}
 	case 1: // the leader does not learn that another one splits; see stepSplit
-		leader.raft.Stall(time.Duration(200+w.rng.Intn(800)) * time.Millisecond)
+		leader.raft.Stall(time.Duration(500+w.rng.Intn(2000)) * time.Millisecond)
 		leader.raft.Transfer(other.i)
 	}
 }

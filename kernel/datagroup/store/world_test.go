@@ -386,6 +386,7 @@ func (n *wlife) step(part int) (busy bool) {
 		n.flush()
 		return false
 	case 5:
+		n.serves() // finishes a split in the catalog
 		return n.splitting != nil && n.stepSplit()
 	default:
 		return n.g.shards[part%len(n.g.shards)].step()
