@@ -154,7 +154,8 @@ func duringSplit(name string, fault func(*testCluster)) nemesis {
 		finish := func() {}
 		if !began {
 			a.setBalancer(http.MethodPut)
-			if finish, began = a.beginIsolation(a.nodes()); !began {
+			finish, began = a.beginIsolation(a.nodes())
+			if !began {
 				return
 			}
 		}

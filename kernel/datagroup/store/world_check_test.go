@@ -245,7 +245,7 @@ func (t *truth) checkPartition(p *partition) {
 		if len(s.tries) == 1 || s.numbered {
 			conn := s.tries[0].conn
 			if before, ok := last[conn]; ok && before > token {
-				t.w.failf("partition %d: record %d comes after %d of the same connection", p.ID, token, before)
+				t.w.failf("partition %d: record %d comes after %d of the same connection (numbered: %v, partitions %v)", p.ID, token, before, s.numbered, s.parts)
 			}
 			last[conn] = token
 		}

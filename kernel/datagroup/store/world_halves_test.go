@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -39,7 +40,7 @@ type wfact struct {
 }
 
 const (
-	factRecords = "records"
+	factRecords = "the batch at offset "
 	factSender  = "numbered appends"
 )
 
@@ -89,7 +90,7 @@ func (n *wlife) checkLoaded(index uint64) {
 		want[wfact{what: factSender}] = fmt.Sprint([]kernel.Result(nil))
 	}
 	for _, f := range slices.Concat(slices.Collect(maps.Keys(got)), slices.Collect(maps.Keys(want))) {
-		if unreadable := f.what == factRecords && (got[f] == "" || want[f] == ""); got[f] != want[f] && !unreadable {
+		if unreadable := strings.HasPrefix(f.what, factRecords) && (got[f] == "" || want[f] == ""); got[f] != want[f] && !unreadable {
 			n.w.failf("data group %d, node %d, partition %d: %s after the split = %q, want %q", n.data.id, n.i, f.part, f.what, got[f], want[f])
 		}
 	}
@@ -136,7 +137,7 @@ func (n *wlife) describePartition(state wstate, p *partition) {
 			continue
 		}
 		batch, err := p.Log.Read(at, 1, nil)
-		add(factRecords, entryHash(0, batch), err)
+		add(fmt.Sprint(factRecords, at), batch, err)
 	}
 	for _, producer := range g.Producers([]PartitionID{p.ID})[0] {
 		add("producers", producer.ProducerInfo)

@@ -148,6 +148,9 @@ func (w *world) leader(d *wdata) *wlife {
 			if l := n.replica(d); l.serves() && l.raft.Leads() {
 				return l
 			}
+			if l := n.replica(d); l != nil && l.g.snapshots.Splitting() && n.runs() {
+				l.pull() // an earlier merge may wait for a segment
+			}
 		}
 		if w.over() {
 			return nil

@@ -347,7 +347,8 @@ func (n *wprocess) openSplitOff() {
 		return
 	}
 	err := w.splits.dir.FinishDrop(n.fs, ".", log)
-	if term, _ = raftgroup.Retired(log); err == nil && term < d.terms[n.i] {
+	term, _ = raftgroup.Retired(log)
+	if err == nil && term < d.terms[n.i] {
 		w.failf("data group %d, node %d: stored term = %d, want at least %d as before the crash", d.id, n.i, term, d.terms[n.i])
 	}
 	if err == nil && (d.ready || term > 0) {

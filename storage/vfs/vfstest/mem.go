@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"maps"
 	"math/rand"
 	"path"
 	"slices"
@@ -130,6 +131,9 @@ func (m *MemFS) removeDir(name string) error {
 		}
 	}
 	delete(m.dirs, name)
+	// The removal of a directory is durable at once, so a new one of that name has none of its files after a crash.
+	maps.DeleteFunc(m.durable, func(file string, _ *memNode) bool { return path.Dir(file) == name })
+	m.pending = slices.DeleteFunc(m.pending, func(op dirOp) bool { return op.dir == name })
 	return nil
 }
 
