@@ -50,6 +50,8 @@ require (
 
 require gopkg.in/natefinch/lumberjack.v2 v2.2.1
 
+require github.com/michaelklishin/rabbit-hole/v3 v3.2.0
+
 require (
 	github.com/coreos/go-systemd/v22 v22.7.0
 	github.com/google/uuid v1.6.0 // indirect
