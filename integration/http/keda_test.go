@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// These tests make the requests of KEDA 2.18's scalers (pkg/scalers/rabbitmq_scaler.go and kafka_scaler.go).
+// These tests make the requests of KEDA 2.18's scalers for RabbitMQ and Kafka.
 
 // scaledQueue is what the rabbitmq scaler reads of a queue. It fails on a count that is no integer.
 type scaledQueue struct {
