@@ -236,6 +236,15 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	a.channel(t)
 }
 
+func TestAdministratorInDefinitionsFileReplacesGuest(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "definitions.json")
+	harness.Must(t, os.WriteFile(file, []byte(`{"users":[{"name":"root","password":"secret","tags":"administrator"}]}`), 0o600))
+	api := harness.Start(t, "--definitions-file", file).API()
+	api.As("root", "secret").Expect(t, 404, "GET", "users/guest", nil)
+	api.Expect(t, 401, "GET", "whoami", nil)
+}
+
 func TestUnsupportedDefinitionsAtStartup(t *testing.T) {
 	t.Parallel()
 	file, err := filepath.Abs(brokerExport)

@@ -10,11 +10,23 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/metasvc"
 )
 
 // definitionsMark names the checksum of the last definitions file that was loaded.
 const definitionsMark = "definitions"
+
+// administrator returns the first administrator of the configuration.
+func (n *process) administrator() users.Admin {
+	c := n.config
+	admin := users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash}
+	if admin.User == "" && c.Definitions.File != "" {
+		file, _ := os.ReadFile(c.Definitions.File) // loadDefinitions reports the error
+		admin.Imported = definitions.HasAdministrator(file)
+	}
+	return admin
+}
 
 // loadDefinitions imports definitions.file when the node starts. A single node does so at every
 // start. A cluster does so only if the file has changed, so that the restart of one node does not

@@ -20,7 +20,6 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
@@ -111,7 +110,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Tier:    c.TieredStorage.Settings(),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: n.starting, Logger: log,
 		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(),
-		Admin:        users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
+		Admin:        n.administrator(),
 		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
 		Diagnose: (&diagnostics{settings: loaded, metrics: n.registry, log: recent}).collect,
 	})

@@ -1,6 +1,9 @@
 package definitions
 
 import (
+	"encoding/json"
+	"slices"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -33,6 +36,24 @@ func (b *UserSettings) Spec(name string) (users.UserSpec, error) {
 		spec.Password = b.Password
 	}
 	return spec, nil
+}
+
+// HasAdministrator reports whether the text of a definitions file has a user with the administrator tag.
+func HasAdministrator(text []byte) bool {
+	var f struct {
+		Users []struct {
+			Tags Tags `json:"tags"`
+		} `json:"users"`
+	}
+	if json.Unmarshal(text, &f) != nil {
+		return false
+	}
+	for _, u := range f.Users {
+		if slices.Contains(u.Tags, kernel.TagAdministrator) {
+			return true
+		}
+	}
+	return false
 }
 
 // Permission describes a user's permissions in a virtual host.

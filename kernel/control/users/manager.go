@@ -106,6 +106,8 @@ type Admin struct {
 	User string // if empty, the first start creates guest
 	// At most one of Password and PasswordHash is set; see UserSpec.
 	Password, PasswordHash string
+	// Imported says that the definitions file has an administrator, so guest is not created.
+	Imported bool
 }
 
 // Directory returns an immutable snapshot of users and permissions.
@@ -161,7 +163,7 @@ func firstUser(state *catalog.State, admin Admin, first bool) (*kernel.User, err
 		return configuredAdmin(state, admin)
 	case admin.Password != "" || admin.PasswordHash != "":
 		return nil, kernel.Errorf(kernel.CodeInvalid, "user", "", "admin.password is set but admin.user is not")
-	case first:
+	case first && !admin.Imported:
 		keys, err := auth.ScramKeys(auth.DefaultPassword)
 		return &kernel.User{
 			Name: auth.DefaultUser, Tags: []string{kernel.TagAdministrator}, Password: auth.SaltedHash(auth.DefaultPassword), Scram: keys,
