@@ -2,9 +2,12 @@ package datagroup
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // LogPoint is a symbolic position in a partition.
@@ -38,8 +41,28 @@ type LogAnswer struct {
 }
 
 // Offsets resolves offset queries in any data groups. All partitions existed at the catalog
-// revision.
+// revision. A query follows a partition that a split has moved.
 func (c *Client) Offsets(ctx context.Context, revision uint64, queries []LogQuery) []LogAnswer {
+	answers := c.offsetsOnce(ctx, revision, queries)
+	moved := func(a LogAnswer) bool { return errors.Is(a.Err, rpc.ErrMoved) }
+	if c.cfg.View == nil || !slices.ContainsFunc(answers, moved) {
+		return answers
+	}
+	waiting, cancel := context.WithTimeout(ctx, readTimeout) // for the view to show the move
+	defer cancel()
+	queries = slices.Clone(queries)
+	for retry := (backoff{}); slices.ContainsFunc(answers, moved) && waiting.Err() == nil; {
+		retry.wait(waiting, nil, nil)
+		for i := range queries {
+			q := &queries[i]
+			q.Location = c.locationOf(Partition{q.Topic, q.Index}, q.Location)
+		}
+		answers = c.offsetsOnce(ctx, revision, queries)
+	}
+	return answers
+}
+
+func (c *Client) offsetsOnce(ctx context.Context, revision uint64, queries []LogQuery) []LogAnswer {
 	byLocation := make(map[kernel.Location][]int)
 	for i, q := range queries {
 		byLocation[q.Location] = append(byLocation[q.Location], i)

@@ -2,7 +2,6 @@ package datagroup
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -335,15 +334,13 @@ func (d *dividedAppend) Flush() {
 	}
 }
 
-// follow returns the location of a partition after the leader at from has answered rpc.ErrMoved. It
-// waits until this node's view shows the move, and returns from if ctx ends first.
-func (c *Client) follow(ctx context.Context, p Partition, from kernel.Location) kernel.Location {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	for retry := (backoff{}); c.cfg.View != nil && ctx.Err() == nil; retry.wait(ctx, nil, nil) {
-		if t, ok := c.cfg.View.State().TopicByID(p.Topic); ok && t.LocationOf(p.Index) != from {
-			return t.LocationOf(p.Index)
-		}
+// locationOf returns where the view has a partition that was at from.
+func (c *Client) locationOf(p Partition, from kernel.Location) kernel.Location {
+	if c.cfg.View == nil || from.Process != 0 {
+		return from
+	}
+	if t, ok := c.cfg.View.State().TopicByID(p.Topic); ok && p.Index < t.Partitions {
+		return t.LocationOf(p.Index)
 	}
 	return from
 }

@@ -2,11 +2,9 @@ package datagroup
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -60,11 +58,9 @@ func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) 
 		}
 		if part.Err != nil {
 			start := c.Offsets(ctx, s.Revision, []LogQuery{{Location: s.Location, Topic: p.Topic, Index: p.Index, Point: LogStart}})[0]
-			if errors.Is(start.Err, rpc.ErrMoved) {
-				if to := c.follow(ctx, p, s.Location); to != s.Location {
-					s.Location = to
-					continue
-				}
+			if at := c.locationOf(p, s.Location); at != s.Location {
+				s.Location = at
+				continue
 			}
 			if start.Offset <= s.Next {
 				return part.Err

@@ -21,11 +21,17 @@ func Pinned(tenant *metacache.Tenant, t *kernel.Topic) bool {
 	return id == int64(t.Location.Group)
 }
 
-// UnpinnedTopic returns the topic of a queue, or a plain topic, that may leave its data group. Errors:
-// CodeNotFound, and CodePrecondition if it is Pinned.
+// UnpinnedTopic returns the topic of a name, or else that of the shared subscriptions to it, if it may
+// leave its data group. Errors: CodeNotFound, and CodePrecondition if it is Pinned.
 func (s *Service) UnpinnedTopic(tenantName, name string) (*kernel.Topic, error) {
 	tenant, known := s.cfg.View.Tenant(tenantName)
-	t, ok := s.cfg.View.State().Topic(tenantName, kernel.Plain, name)
+	var t *kernel.Topic
+	ok := false
+	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
+		if !ok {
+			t, ok = s.cfg.View.State().Topic(tenantName, kind, name)
+		}
+	}
 	switch {
 	case !known || !ok:
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", name, "no queue or topic '%s' in vhost '%s'", name, tenantName)
