@@ -37,6 +37,9 @@ var splitStates = []splitState{
 	{name: "amqp-transaction", prepare: (*splitClients).amqpTransaction},
 	{name: "stream-consumer", prepare: (*splitClients).streamConsumer},
 	{name: "kafka-transactions", prepare: (*splitClients).kafkaTransactions},
+	{name: "active-consumer", prepare: (*splitClients).activeConsumer},
+	{name: "shovel", prepare: (*splitClients).shovel, stored: true},
+	{name: "delayed-retry", prepare: (*splitClients).delayedRetry, stored: true},
 	{name: "failure-counts", prepare: (*splitClients).failureCounts, stored: true},
 	{name: "deduplication", prepare: (*splitClients).deduplication, stored: true},
 	{name: "producer-state", prepare: (*splitClients).producerState, stored: true},
@@ -136,10 +139,7 @@ func (s *splitClients) heldDeliveries(name string) func() {
 		harness.Must(s.t, first.Close())
 		harness.Must(s.t, c.Nack(false, true))
 		harness.Must(s.t, second.Close())
-		harness.Wait(s.t, recoveryTimeout, "only the requeued message is left", func() bool {
-			q, err := s.channel(s.near).QueueDeclarePassive(name, true, false, false, false, nil)
-			return err == nil && q.Messages == 1
-		})
+		s.waitDepth(name, 1)
 		s.wantQueue(name, "c")
 	}
 }
@@ -223,6 +223,69 @@ func (s *splitClients) streamConsumer(name string) func() {
 				s.t.Errorf("offset of %q: got %v, want %d", body, got, i+1)
 			}
 		}
+	}
+}
+
+// The single active consumer keeps its role, and its auto-delete queue stays until the last consumer leaves.
+func (s *splitClients) activeConsumer(name string) func() {
+	first, second := s.channel(s.far), s.channel(s.near)
+	_, err := first.QueueDeclare(name, true, true, false, false, amqp.Table{"x-single-active-consumer": true})
+	harness.Must(s.t, err)
+	harness.Must(s.t, first.QueueBind(name, "to."+name, "amq.topic", false, nil))
+	active := s.consume(first, name, 0, nil)
+	waiting := s.consume(second, name, 0, nil)
+	return func() {
+		s.publish(name, "a")
+		s.next(active, "a")
+		harness.Must(s.t, first.Close())
+		s.next(waiting, "a")
+		harness.Must(s.t, second.Close())
+		harness.Wait(s.t, recoveryTimeout, "the queue is deleted", func() bool { return s.near.API().Status(s.t, "GET", "/api/queues/%2F/"+name) == 404 })
+	}
+}
+
+// A shovel continues at the new leader of its source.
+func (s *splitClients) shovel(name string) func() {
+	s.declarePair(name, nil)
+	harness.Must(s.t, s.channel(s.near).QueueUnbind(name+".stays", "to."+name, "amq.topic", nil))
+	s.near.API().Must(s.t, "PUT", "/api/parameters/shovel/%2F/"+name, map[string]any{"value": map[string]string{"src-queue": name, "dest-queue": name + ".stays"}})
+	s.publish(name, "a")
+	s.waitDepth(name+".stays", 1)
+	return func() {
+		s.publish(name, "b")
+		s.waitDepth(name+".stays", 2)
+		s.wantQueue(name+".stays", "a", "b")
+	}
+}
+
+// waitDepth waits until a queue has a number of ready messages.
+func (s *splitClients) waitDepth(queue string, want int) {
+	s.t.Helper()
+	ch := s.channel(s.near)
+	harness.Wait(s.t, recoveryTimeout, fmt.Sprintf("%s has %d ready messages", queue, want), func() bool {
+		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		harness.Must(s.t, err)
+		return q.Messages == want
+	})
+}
+
+// A message that waits for its retry goes on waiting, and later ones pass it.
+func (s *splitClients) delayedRetry(name string) func() {
+	s.declarePair(name, amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": time.Hour.Milliseconds()})
+	s.publish(name, "waits", "a")
+	ch := s.channel(s.far)
+	harness.Must(s.t, ch.Tx())
+	d, _, err := ch.Get(name, false)
+	harness.Must(s.t, err)
+	harness.Must(s.t, d.Reject(true))
+	harness.Must(s.t, ch.TxCommit())
+	return func() {
+		s.wantQueue(name, "a")
+		harness.Wait(s.t, recoveryTimeout, "one message waits for its retry", func() bool {
+			return listed[struct {
+				Delayed int `json:"messages_delayed"`
+			}](s.t, s.near, "/api/queues/%2F/"+name).Delayed == 1
+		})
 	}
 }
 

@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"io/fs"
 	"math/rand/v2"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -79,7 +82,7 @@ func TestSplitOnOneNode(t *testing.T) {
 // The leader is killed at a random point of each split.
 func TestSplitWithLeaderKill(t *testing.T) {
 	requireNemeses(t)
-	for states := range slices.Chunk(splitStates, 6) {
+	for states := range slices.Chunk(splitStates, 7) {
 		t.Run(states[0].name, func(t *testing.T) {
 			s := startSplitClients(t, 3)
 			victim := s.c.Nodes[2]
@@ -178,7 +181,8 @@ func TestSplitFreesDiskSpace(t *testing.T) {
 	s.declarePair("large", nil)
 	s.fill(mib, "large", "large.stays")
 	s.isolate("large")
-	s.waitGroupBytes(2*mib, "each half stores only its own records")
+	s.waitGroupBytes(2*mib, "the records are stored once")
+	s.near.API().Must(t, "DELETE", "/api/queues/%2F/large/contents", nil)
 	s.near.API().Must(t, "DELETE", "/api/topics/%2F/large", nil)
 	s.waitGroupBytes(mib, "the records of the deleted half are freed")
 	deliveries := s.consume(s.channel(s.near), "large.stays", 10, nil)
@@ -226,4 +230,58 @@ func TestLedgerOverSplits(t *testing.T) {
 		t.Errorf("got %d splits, want at least 15", splits)
 	}
 	a.checkLedger(l, true)
+}
+
+// A topic is spread while a paused queue has a backlog on it and a route reads it. The queue keeps one
+// depth, and search, rewind, purge and dead letters cover all partitions.
+func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
+	requireNemeses(t)
+	const topic, queue, queuePath, count = "orders", "$share/g/orders", "/api/queues/%2F/$share%2Fg%2Forders", 60
+	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
+	s := &splitClients{kafkaNodes: k, near: k.c.Nodes[0], far: k.c.Nodes[1]}
+	api := s.near.API()
+	s.topic(s.near, topic, 12)
+	s.declarePair("routed", nil)
+	s.declarePair("dead", nil)
+	ch := s.channel(s.far)
+	_, err := ch.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	harness.Must(t, err)
+	api.Must(t, "PUT", "/api/routes/%2F/r", map[string]string{"topic": topic, "template": "to.routed", "exchange": "amq.topic"})
+	api.Must(t, "POST", queuePath+"/pause", nil)
+	deliveries := s.consume(ch, queue, 5, nil)
+	produce := func() {
+		for i := range count / 2 {
+			harness.Must(t, s.cl.ProduceSync(s.ctx, &kgo.Record{Topic: topic, Key: fmt.Append(nil, i), Value: []byte(`{"kind":"order"}`)}).FirstErr())
+		}
+	}
+	produce()
+	api.Must(t, "PUT", "/api/topics/%2F/"+topic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
+	harness.Wait(t, 4*recoveryTimeout, "each node leads partitions", func() bool { return len(partitionLeaders(t, s.near, topic)) == 3 })
+	harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
+	produce()
+	s.waitDepth(queue, count)
+	s.waitDepth("routed", count)
+	found := 0
+	for cursor, more := "", true; more; more = cursor != "" {
+		page := listed[struct {
+			Messages []any
+			Cursor   string
+		}](t, s.far, "/api/logs/%2F/"+topic+"/search?field=kind=order&cursor="+url.QueryEscape(cursor))
+		found += len(page.Messages)
+		cursor = page.Cursor
+	}
+	if found != count {
+		t.Errorf("search: got %d messages, want %d", found, count)
+	}
+
+	api.Must(t, "POST", queuePath+"/resume", nil)
+	for range count {
+		harness.Must(t, harness.Receive(t, deliveries).Reject(false))
+	}
+	s.waitDepth("dead", count)
+	harness.Must(t, ch.Close())
+	api.Must(t, "POST", "/api/groups/%2F/$share%2Fg%2Forders/rewind", map[string]string{"to": "start"})
+	if purged, err := s.channel(s.near).QueuePurge(queue, false); purged != count || err != nil {
+		t.Errorf("purge after the rewind: got %d messages and error %v, want %d", purged, err, count)
+	}
 }

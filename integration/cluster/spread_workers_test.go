@@ -65,7 +65,7 @@ func TestWorkersShareSpreadTopic(t *testing.T) {
 			s.publishUntil("all protocols get readings", s.allWork)
 
 			api.Must(t, http.MethodPut, "/api/topics/%2F/"+telemetryTopic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
-			s.publishUntil("each node leads partitions", func() bool { return len(s.leaders()) == 3 })
+			s.publishUntil("each node leads partitions", func() bool { return len(partitionLeaders(t, s.c.Nodes[0], telemetryTopic)) == 3 })
 			s.publishUntil("all protocols get readings of the spread topic", s.allWork)
 
 			for range 5 { // so that the workers have a backlog
@@ -167,11 +167,11 @@ func (s *telemetry) publishUntil(what string, ok func() bool) {
 	})
 }
 
-// leaders returns the nodes that lead partitions of the topic.
-func (s *telemetry) leaders() (names []string) {
+// partitionLeaders returns the nodes that lead partitions of a spread topic.
+func partitionLeaders(t *testing.T, n *harness.Node, topic string) (names []string) {
 	for _, p := range listed[struct {
 		Partitions []struct{ Leader string } `json:"partition_details"`
-	}](s.t, s.c.Nodes[0], "/api/topics/%2F/"+telemetryTopic).Partitions {
+	}](t, n, "/api/topics/%2F/"+topic).Partitions {
 		if p.Leader != "" && !slices.Contains(names, p.Leader) {
 			names = append(names, p.Leader)
 		}
