@@ -1,7 +1,9 @@
 package bench
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,13 +23,15 @@ func BenchmarkGrowth(b *testing.B) {
 	}
 	b.ReportMetric(time.Since(begun).Seconds(), "s-to-rest")
 	var longest time.Duration
+	var waits []string
 	for _, r := range g.Ledger.Finish() {
 		longest = max(longest, r.Longest)
-		b.Logf("%s: longest wait %v", r.Kind, r.Longest.Round(100*time.Millisecond))
+		waits = append(waits, fmt.Sprint(r.Kind, " ", r.Longest.Round(100*time.Millisecond)))
 		if len(r.Errors) > 0 || r.Repeats > 0 || r.TimedOut {
 			b.Errorf("%s: got errors %v, %d repeats and timeout %v, want none", r.Kind, r.Errors, r.Repeats, r.TimedOut)
 		}
 	}
+	b.Log("longest waits:", strings.Join(waits, "; ")) // a benchmark prints only ten lines
 	b.ReportMetric(longest.Seconds(), "s-longest-wait")
 
 	nodes := g.Cluster.Nodes
