@@ -120,7 +120,8 @@ func describeRecords(p *packettrace.Pairs, batches []byte) {
 			describeRecord(p, v)
 			return !p.Full()
 		})
-		if batches = rest; batch.Codec() != kernel.Uncompressed { // bounds the cost of decompression
+		batches = rest
+		if batch.Codec() != kernel.Uncompressed { // bounds the cost of decompression
 			p.Flag("...", len(rest) > 0)
 			return
 		}

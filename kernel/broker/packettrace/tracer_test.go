@@ -66,7 +66,8 @@ func TestUnreadPacketsAreBoundedAndCounted(t *testing.T) {
 	}
 	r.Read("1", "admin", b.Next)
 	send(tap, "PUBLISH")
-	if b, _ = r.Read("1", "admin", b.Next); len(b.Packets) != 1 {
+	b, _ = r.Read("1", "admin", b.Next)
+	if len(b.Packets) != 1 {
 		t.Errorf("after a read: got %d packets, want 1", len(b.Packets))
 	}
 }

@@ -101,7 +101,8 @@ func (d *description) two() uint16 { return binary.BigEndian.Uint16([]byte{d.byt
 
 func (d *description) bytes() []byte {
 	b, rest, ok := cutBytes(d.rest)
-	if d.rest = rest; !ok {
+	d.rest = rest
+	if !ok {
 		d.fail()
 	}
 	return b
@@ -175,7 +176,8 @@ func (d *description) properties(pt byte) {
 		return
 	}
 	p, rest, err := CutProperties(pt, d.rest)
-	if d.rest = rest; err != nil {
+	d.rest = rest
+	if err != nil {
 		d.fail()
 		return
 	}
