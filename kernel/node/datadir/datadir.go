@@ -60,12 +60,12 @@ type Identity struct {
 
 // nodeFile is the JSON layout of node.json.
 type nodeFile struct {
-	// Format is nodeFileFormat. Development builds with other formats at the same cluster version omit it.
+	// Format is nodeFileFormat. Development builds with other formats at the same cluster version have a lower one.
 	Format int `json:"format"`
 	Identity
 }
 
-const nodeFileFormat = 2
+const nodeFileFormat = 3
 
 const (
 	NodeFileName = "node.json"
