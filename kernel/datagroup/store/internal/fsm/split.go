@@ -168,6 +168,7 @@ func (m *Machine) dropPartitions(t *Topic, selected func(*Partition) bool) {
 	for _, p := range t.parts {
 		if selected(p) {
 			p.Replaced.Store(true)
+			m.Proposer.Forget(p.ID)
 			dropped = append(dropped, p)
 		} else {
 			kept = append(kept, p)

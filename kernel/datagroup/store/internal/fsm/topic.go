@@ -118,7 +118,9 @@ func (m *Machine) releasePartition(p *Partition) {
 	m.ids.Drop(p.ID)
 	m.producers.Drop(p.ID)
 	m.log.Drop(uint64(p.ID))
-	m.Proposer.Forget(p.ID)
+	if !p.Replaced.Load() { // else it may return, and cached sets of targets must share its tail with new ones
+		m.Proposer.Forget(p.ID)
+	}
 }
 
 func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
