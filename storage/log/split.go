@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -45,17 +46,56 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 	return used, unused
 }
 
-// Without returns a copy of m that lacks some segments.
-func (m *Manifest) Without(segments []uint64) *Manifest {
+// Without returns a copy of m for a log with the given partitions, which lacks the segments that another
+// replica has found unused. It keeps the files of those that this replica may need nevertheless, as after a
+// merge that it could not carry out. It may run in any goroutine.
+func (l *Log) Without(m *Manifest, segments, partitions []uint64) *Manifest {
 	omitted := make(map[uint64]bool, len(segments))
 	for _, id := range segments {
 		omitted[id] = true
 	}
+	needed := l.holding(m, omitted, partitions)
 	c := *m
-	c.Segments = slices.DeleteFunc(slices.Clone(m.Segments), func(s SegmentMeta) bool { return omitted[s.ID] })
-	c.Superseded = slices.DeleteFunc(slices.Clone(m.Superseded), func(r RunID) bool { return omitted[r.Segment] })
+	c.Segments = slices.DeleteFunc(slices.Clone(m.Segments), func(s SegmentMeta) bool { return omitted[s.ID] && !needed[s.ID] })
+	c.Superseded = slices.DeleteFunc(slices.Clone(m.Superseded), func(r RunID) bool { return omitted[r.Segment] && !needed[r.Segment] })
 	c.Remote = slices.DeleteFunc(slices.Clone(m.Remote), func(r RemoteSegment) bool { return omitted[r.ID] })
 	return &c
+}
+
+// holding returns those among the segments of m that have live records of the partitions as of m, or
+// cannot be read.
+func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) map[uint64]bool {
+	starts := make(map[uint64]int64, len(partitions))
+	for _, id := range partitions {
+		if i, ok := slices.BinarySearchFunc(m.Partitions, id, func(p PartitionMeta, id uint64) int { return cmp.Compare(p.ID, id) }); ok {
+			starts[id] = m.Partitions[i].Start
+		}
+	}
+	superseded := make(map[RunID]bool, len(m.Superseded))
+	for _, r := range m.Superseded {
+		superseded[r] = true
+	}
+	files := make(map[uint64]*segment.File)
+	l.mu.RLock()
+	for _, s := range l.segments {
+		files[s.meta.ID] = s.file()
+	}
+	l.mu.RUnlock()
+	holds := func(id uint64) bool {
+		if files[id] == nil {
+			return true
+		}
+		runs, err := files[id].Runs()
+		return err != nil || slices.ContainsFunc(runs, func(r segment.Run) bool {
+			start, ok := starts[r.Partition]
+			return ok && r.End > start && !superseded[RunID{id, r.Partition}]
+		})
+	}
+	found := make(map[uint64]bool)
+	for _, s := range m.Segments {
+		found[s.ID] = among[s.ID] && holds(s.ID)
+	}
+	return found
 }
 
 // LinkSegments durably creates dir as the directory of another log that has the segments of m. It makes
@@ -64,9 +104,11 @@ func (m *Manifest) Without(segments []uint64) *Manifest {
 func (l *Log) LinkSegments(dir string, m *Manifest) error {
 	defer l.PinLocal(m)()
 	wanted := make(map[string]bool)
+	for _, r := range m.Remote { // a summary without an object would keep a segment from being fetched
+		wanted[SummaryName(r.ID)] = true
+	}
 	for _, s := range m.Segments {
 		wanted[SegmentName(s.ID)] = true
-		wanted[SummaryName(s.ID)] = true
 		wanted[LostName(s.ID)] = true
 	}
 	if err := l.fs.MkdirAll(dir); err != nil {

@@ -217,10 +217,11 @@ type wsession struct {
 }
 
 type wuse struct {
-	s      *wsent // nil if the packet ID is free
-	count  uint64
-	stored bool
-	sent   bool // in this connection
+	s         *wsent // nil if the packet ID is free
+	count     uint64
+	stored    bool
+	sent      bool // in this connection
+	releasing bool // likewise; a repeated release could free the next use of the packet ID
 }
 
 func (p *wsession) leave() {
@@ -263,7 +264,7 @@ func (p *wsession) sync() bool {
 	for n := range p.uses {
 		u := &p.uses[n]
 		_, used := packetIDs[uint16(n)]
-		u.sent = false
+		u.sent, u.releasing = false, false
 		switch {
 		case u.s == nil:
 		case u.stored:
@@ -284,14 +285,23 @@ func (p *wsession) sync() bool {
 func (p *wsession) use(n int) {
 	u := &p.uses[n]
 	switch {
+	case u.releasing:
+		return
 	case u.s != nil && u.stored:
-		count := u.count
+		epoch := p.epoch
+		u.releasing = true
 		done := wdone(func(res kernel.Result) {
-			if res.Err == nil && u.count == count && u.s != nil {
-				u.s = nil
+			switch {
+			case p.epoch != epoch:
+			case res.Err == nil:
+				u.s, u.releasing = nil, false
+			default:
+				p.leave()
 			}
 		})
-		_ = postUpdate(p.life.g, simPublisher, p.epoch, SessionUpdate{Release: []uint16{uint16(n)}}, &done) // retried on failure
+		if postUpdate(p.life.g, simPublisher, p.epoch, SessionUpdate{Release: []uint16{uint16(n)}}, &done) != nil {
+			p.leave()
+		}
 		return
 	case u.s == nil && p.w.last, u.s != nil && u.sent:
 		return

@@ -88,10 +88,21 @@ func decodeSplit(d *entry.Decoder) *storepb.Split {
 	return c
 }
 
-func splitFiles(c *storepb.Split) *snapshot.Split {
+func (m *Machine) splitFiles(c *storepb.Split) *snapshot.Split {
 	s := &snapshot.Split{Group: c.Group, Epoch: c.Epoch, Omitted: c.OmittedSegments}
-	for _, m := range c.Members {
-		s.Members = append(s.Members, raftgroup.Server{ID: string(m.Id), Address: string(m.Address)})
+	for _, member := range c.Members {
+		s.Members = append(s.Members, raftgroup.Server{ID: string(member.Id), Address: string(member.Address)})
+	}
+	for _, listed := range c.Topics {
+		t := m.topics[kernel.TopicID(listed.Id)]
+		if t == nil {
+			continue
+		}
+		for _, p := range t.parts {
+			if len(listed.Partitions) == 0 || slices.Contains(listed.Partitions, uint32(p.Index)) {
+				s.Partitions = append(s.Partitions, uint64(p.ID))
+			}
+		}
 	}
 	for _, k := range c.Keys {
 		s.Keys = append(s.Keys, kvstate.Selector{Prefix: k.Prefix, NewPrefix: k.NewPrefix, Skip: int(k.Skip), Name: k.Name, Slots: k.Slots})

@@ -129,7 +129,7 @@ func (m *Machine) beginFlush() {
 	m.Dispatcher.Notify(Event{Kind: EventFlush, Job: job})
 	m.Completer.AddCall(job.Reached)
 	if m.splitDue != nil {
-		job.SetSplit(splitFiles(m.splitDue))
+		job.SetSplit(m.splitFiles(m.splitDue))
 		m.splitDue = nil
 		m.divide()
 	}

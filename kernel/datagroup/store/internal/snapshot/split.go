@@ -19,6 +19,8 @@ type Split struct {
 	Members []raftgroup.Server
 	Keys    []kvstate.Selector
 	Omitted []uint64 // segments
+	// Partitions are those that the new group gets. The state machine sets them.
+	Partitions []uint64
 }
 
 // CreateFunc creates this node's replica of a group that is split off. It calls write with an empty
@@ -74,7 +76,7 @@ func (w *Writer) writeReplica(j *Job, dir string, meta checkpoint.Meta) error {
 	if err != nil {
 		return err
 	}
-	manifest = manifest.Without(s.Omitted)
+	manifest = w.Machine.Log().Without(manifest, s.Omitted, s.Partitions)
 	if err := w.Machine.Log().LinkSegments(path.Join(dir, SegmentDir), manifest); err != nil {
 		return err
 	}
