@@ -65,9 +65,16 @@ func (b Batch) ValidateRecords() (BatchSummary, error) {
 
 // EachRecord calls fn for the records of a batch that passed ValidateRecords, until fn returns
 // false. The view is valid only during the call. Errors are as for CheckCRC.
-func (b Batch) EachRecord(fn func(*View) bool) error {
+func (b Batch) EachRecord(fn func(*View) bool) error { return b.eachRecord(nil, fn) }
+
+// EachRecordWithin is EachRecord, but fails with CodeTooLarge rather than decompress more than limit bytes.
+func (b Batch) EachRecordWithin(limit int, fn func(*View) bool) error {
+	return b.eachRecord(&record.Decompressor{MaxBytes: limit}, fn)
+}
+
+func (b Batch) eachRecord(d *record.Decompressor, fn func(*View) bool) error {
 	var it record.Iter
-	if err := it.Reset(b, nil); err != nil {
+	if err := it.Reset(b, d); err != nil {
 		return batchError(err)
 	}
 	for it.Next() {

@@ -14,8 +14,8 @@ import (
 const (
 	// maxTracedResponse is the size in bytes of the largest response whose fields a trace shows.
 	maxTracedResponse = 4 << 20
-	// maxTracedBatch is the size in bytes of the largest compressed batch whose records a trace shows.
-	maxTracedBatch = 64 << 10
+	// maxTracedRecords is how many bytes a trace decompresses for one packet.
+	maxTracedRecords = 1 << 20
 	// bareSASLName names the messages of a SASL exchange without request headers.
 	bareSASLName = "SASL"
 )
@@ -76,6 +76,7 @@ func describeHeader(d *packettrace.Description, h header) {
 // describeBody describes a request or response. Pairs.Struct shows no byte slices, which hold SASL messages.
 func (c *conn) describeBody(d *packettrace.Description, key int16, body any) {
 	altersConfigs := kmsg.Key(key) == kmsg.AlterConfigs || kmsg.Key(key) == kmsg.IncrementalAlterConfigs
+	records := recordsDescriber{to: &d.Content}
 	d.Fields.Struct(body, func(name string, value reflect.Value) bool {
 		switch name {
 		case "version", "unknown_tags", "api_keys":
@@ -97,35 +98,39 @@ func (c *conn) describeBody(d *packettrace.Description, key int16, body any) {
 		case "value": // a broker setting may be a password
 			return altersConfigs
 		case "records", "record_batches":
-			if batches, ok := value.Interface().([]byte); ok {
-				describeRecords(&d.Content, batches)
+			if batches, ok := value.Interface().([]byte); ok && c.client != nil {
+				records.describe(batches)
 			}
 		}
 		return false
 	})
 }
 
-// describeRecords describes the first records of a sequence of batches.
-func describeRecords(p *packettrace.Pairs, batches []byte) {
-	for len(batches) > 0 && !p.Full() {
+// recordsDescriber describes the first records of one packet. It decompresses at most one batch.
+type recordsDescriber struct {
+	to           *packettrace.Pairs
+	decompressed bool
+}
+
+func (r *recordsDescriber) describe(batches []byte) {
+	for len(batches) > 0 && !r.to.Full() {
 		batch, rest, err := kernel.SplitBatch(batches)
 		if err != nil {
 			return
 		}
-		if batch.Codec() != kernel.Uncompressed && len(batch) > maxTracedBatch {
-			p.Value("compressed_records", batch.Count())
-			return
-		}
-		_ = batch.EachRecord(func(v *kernel.View) bool { // the response reports an invalid batch
-			describeRecord(p, v)
-			return !p.Full()
-		})
 		batches = rest
-		if batch.Codec() != kernel.Uncompressed { // bounds the cost of decompression
-			p.Flag("...", len(rest) > 0)
-			return
+		compressed := batch.Codec() != kernel.Uncompressed
+		skip := compressed && r.decompressed
+		r.decompressed = r.decompressed || compressed
+		if skip || batch.EachRecordWithin(maxTracedRecords, r.add) != nil {
+			r.to.Value("records_not_shown", batch.Count())
 		}
 	}
+}
+
+func (r *recordsDescriber) add(v *kernel.View) bool {
+	describeRecord(r.to, v)
+	return !r.to.Full()
 }
 
 func describeRecord(p *packettrace.Pairs, v *kernel.View) {
