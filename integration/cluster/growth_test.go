@@ -129,8 +129,13 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 	ch := openAMQP(t, first, false).ch
 	harness.Declare(t, ch, "hot")
 	publishBody(t, first, "x", "hot")
-	group, err := first.Isolate("hot")
+	wantCommand(t, first, "cluster isolate hot", 0, "alone")
+	group, err := first.QueueGroup("hot")
 	harness.Must(t, err)
+	pinned := amqp.Table{"x-data-group": int32(group)}
+	if _, err := openAMQP(t, first, false).ch.QueueDeclare("pinned", true, false, false, false, pinned); !answered(err, amqp.PreconditionFailed) {
+		t.Errorf("declare in the group of an isolated queue: got %v, want 406", err)
+	}
 	_, err = ch.QueueDelete("hot", false, false, false)
 	harness.Must(t, err)
 	harness.Wait(t, 2*recoveryTimeout, "no node has the group's directory", func() bool {
@@ -149,5 +154,8 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 	}
 	if queues := a.declareSpread(first, "q", 6); len(queues) != 3 {
 		t.Errorf("new queues by data group = %v, want them in three", queues)
+	}
+	if _, err := openAMQP(t, first, false).ch.QueueDeclare("pinned", true, false, false, false, pinned); err != nil {
+		t.Errorf("declare in a deleted group: got %v, want success", err)
 	}
 }

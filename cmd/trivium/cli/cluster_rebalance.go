@@ -109,7 +109,7 @@ func (a *app) clusterIsolate() *cobra.Command {
 		var out struct {
 			Group uint32 `json:"data_group"`
 		}
-		if err := c.do(http.MethodPost, "cluster/isolate", map[string]string{"vhost": a.tenant, "name": args[0]}, &out, nil); err != nil {
+		if err := c.do(http.MethodPost, "cluster/isolate", map[string]string{"vhost": firstOf(a.tenant, defaultTenant), "name": args[0]}, &out, nil); err != nil {
 			return err
 		}
 		return a.report(start, map[string]any{"data_group": out.Group}, "%s is alone in data group %d", cell(args[0]), out.Group)

@@ -38,8 +38,12 @@ func (ch *change) locate(t *kernel.Topic) error {
 func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 	usable := func(v any) uint32 {
 		id, _ := v.(int64)
-		if g, ok := ch.state.DataGroup(uint32(id)); ok && g.Ready && int64(g.ID) == id {
+		switch g, ok := ch.state.DataGroup(uint32(id)); {
+		case !ok || int64(g.ID) != id:
+		case g.Open():
 			return g.ID
+		case g.Deleted(): // the application must keep working, and its queues stay together
+			return ch.tenant.Home().Group
 		}
 		return 0
 	}
@@ -51,7 +55,7 @@ func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 				return id, nil
 			}
 			return 0, kernel.Errorf(kernel.CodePrecondition, "queue", t.Name,
-				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a ready data group", a.Name, t.Name, t.Tenant, describe(a))
+				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a data group that takes new queues", a.Name, t.Name, t.Tenant, describe(a))
 		}
 	}
 	v, _ := policy.Value(ch.tenant.Policies().Queue(t.Name, kind).Policy, queuesettings.DataGroup)
