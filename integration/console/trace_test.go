@@ -27,7 +27,7 @@ type packetTrace struct {
 
 func startTrace(t *testing.T, api harness.API, body string) *packetTrace {
 	t.Helper()
-	_, id, _ := strings.Cut(api.Expect(t, http.StatusCreated, "POST", "traces", body), `"id":"`)
+	_, id, _ := strings.Cut(api.Expect(t, http.StatusCreated, "POST", "packet-traces", body), `"id":"`)
 	id, _, _ = strings.Cut(id, `"`)
 	return &packetTrace{api: api, id: id}
 }
@@ -45,7 +45,7 @@ func (p *packetTrace) await(t *testing.T, patterns ...string) {
 			page := harness.Get[struct {
 				Cursor  string
 				Packets []struct{ Protocol, Direction, Packet, Fields, Content string }
-			}](t, p.api, "traces/"+p.id+"?cursor="+url.QueryEscape(p.cursor))
+			}](t, p.api, "packet-traces/"+p.id+"?cursor="+url.QueryEscape(p.cursor))
 			p.cursor = page.Cursor
 			for _, k := range page.Packets {
 				p.text += strings.Join([]string{k.Protocol, k.Direction, k.Packet, k.Fields, k.Content}, " ") + "\n"
@@ -84,9 +84,9 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 	const all = `{"configure":".*","write":".*","read":".*"}`
 	root.Must(t, "PUT", "users/device", `{"password":"`+tracedPassword+`","tags":"monitoring"}`)
 	root.Must(t, "PUT", "permissions/%2F/device", all)
-	root.As("device", tracedPassword).Expect(t, http.StatusUnauthorized, "POST", "traces", `{"user":"guest"}`)
-	root.Expect(t, http.StatusBadRequest, "POST", "traces", `{}`)
-	root.Expect(t, http.StatusBadRequest, "POST", "traces", `{"user":"device","seconds":3601}`)
+	root.As("device", tracedPassword).Expect(t, http.StatusUnauthorized, "POST", "packet-traces", `{"user":"guest"}`)
+	root.Expect(t, http.StatusBadRequest, "POST", "packet-traces", `{}`)
+	root.Expect(t, http.StatusBadRequest, "POST", "packet-traces", `{"user":"device","seconds":3601}`)
 
 	// These administrators may not read every message.
 	var limited []*packetTrace
@@ -104,7 +104,7 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 	}
 	earlier := b.DialMQTT(t, "earlier", login(tracedPassword))
 	trace := startTrace(t, root, `{"user":"device","seconds":600}`)
-	root.As("keys", "secret").Expect(t, http.StatusNotFound, "GET", "traces/"+trace.id, nil)
+	root.As("keys", "secret").Expect(t, http.StatusNotFound, "GET", "packet-traces/"+trace.id, nil)
 
 	harness.WaitToken(t, b.DialMQTT(t, "bystander").Publish("unrelated", 1, false, "x"))
 	harness.WaitToken(t, earlier.Subscribe("dev/#", 1, nil))
@@ -140,11 +140,11 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 		other.await(t, "mqtt in PUBLISH", "amqp out body", "kafka out Produce")
 		other.lacks(t, "reading-", tracedPassword)
 	}
-	root.Expect(t, http.StatusNoContent, "DELETE", "traces/"+trace.id, nil)
-	if !harness.Get[struct{ Ended bool }](t, root, "traces/"+trace.id).Ended {
+	root.Expect(t, http.StatusNoContent, "DELETE", "packet-traces/"+trace.id, nil)
+	if !harness.Get[struct{ Ended bool }](t, root, "packet-traces/"+trace.id).Ended {
 		t.Error("the trace runs after it was stopped")
 	}
 	harness.Wait(t, harness.Timeout, "the audit entry of the trace", func() bool {
-		return hasLine(b.Output(), []string{"audit", "POST /api/traces", "traced_user=device", "user=guest"})
+		return hasLine(b.Output(), []string{"audit", "POST /api/packet-traces", "traced_user=device", "user=guest"})
 	})
 }

@@ -163,8 +163,8 @@ var trafficResources = []resource{
 var consoleResources = []resource{
 	{"history", roleMonitoring, methods{onGet: getHistory}},
 	{"client-events", roleManagement, methods{onGet: listClientEvents}},
-	{"traces", roleNodeAdministrator, methods{onPost: postTrace}},
-	{"traces/{id}", roleNodeAdministrator, methods{onGet: getTrace, onDelete: deleteTrace}},
+	{"packet-traces", roleNodeAdministrator, methods{onPost: postTrace}},
+	{"packet-traces/{id}", roleNodeAdministrator, methods{onGet: getTrace, onDelete: deleteTrace}},
 	{"route-test/{vhost}", roleManagement, methods{onGet: testRoute}},
 	{"queues/{vhost}/{name}/history", roleManagement, methods{onGet: getQueueHistory}},
 	{"topics/{vhost}/{name}/config", roleManagement, methods{onGet: getTopicConfig, onPut: putTopicConfig}},

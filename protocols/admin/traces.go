@@ -18,7 +18,7 @@ const (
 	traceMemory = 4 << 20
 )
 
-// tracedPacket is an element of the packets of GET /api/traces/{id}.
+// tracedPacket is an element of the packets of GET /api/packet-traces/{id}.
 type tracedPacket struct {
 	Time      time.Time `json:"time"`
 	Node      string    `json:"node"`
@@ -35,7 +35,7 @@ type tracedPacket struct {
 	Hidden    bool      `json:"content_hidden,omitempty"` // the user may not read it
 }
 
-// postTrace is POST /api/traces, which starts a packet trace on all nodes.
+// postTrace is POST /api/packet-traces, which starts a packet trace on all nodes.
 func postTrace(c *call) error {
 	body := struct {
 		VHost    string `json:"vhost"`
@@ -56,7 +56,7 @@ func postTrace(c *call) error {
 	return nil
 }
 
-// deleteTrace is DELETE /api/traces/{id}, which stops a trace. Its last packets can still be read.
+// deleteTrace is DELETE /api/packet-traces/{id}, which stops a trace. Its last packets can still be read.
 func deleteTrace(c *call) error {
 	req := &statuspb.ReadTraceRequest{Id: url.PathEscape(c.args[0]), Owner: []byte(c.user.Name), Stop: true}
 	if _, _, err := c.s.status.ReadTrace(c.r.Context(), req); err != nil {
@@ -65,7 +65,7 @@ func deleteTrace(c *call) error {
 	return c.noContent()
 }
 
-// getTrace is GET /api/traces/{id}. It returns the packets after the cursor, and frees those before it.
+// getTrace is GET /api/packet-traces/{id}. It returns the packets after the cursor, and frees those before it.
 func getTrace(c *call) error {
 	from, err := parseTraceCursor(c.r.URL.Query().Get("cursor"))
 	if err != nil {

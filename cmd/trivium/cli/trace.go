@@ -37,13 +37,13 @@ func (a *app) traceCommand() *cobra.Command {
 			Missing []string `json:"missing_nodes"`
 		}
 		body := map[string]any{"vhost": a.tenant, "user": user, "client_id": clientID, "seconds": int64((duration + time.Second - 1) / time.Second)}
-		if err := c.do(http.MethodPost, "traces", body, &started, nil); err != nil {
+		if err := c.do(http.MethodPost, "packet-traces", body, &started, nil); err != nil {
 			return err
 		}
 		fmt.Fprintf(os.Stderr, "tracing for %v; press Ctrl-C to stop\n", duration)
 		p := &tracePrinter{app: a, peers: map[string]bool{}, warned: map[string]bool{}}
 		p.warnMissing(started.Missing)
-		return p.follow(interrupted, c, path("traces", started.ID))
+		return p.follow(interrupted, c, path("packet-traces", started.ID))
 	})
 	cmd.Long = "Show the AMQP, MQTT or Kafka packets of one client or user on all nodes, including those of connections\n" +
 		"that are open already and of refused logins. --tenant narrows the trace to one tenant.\n\n" +

@@ -21,8 +21,8 @@ function useTrace() {
   async function start(body) {
     let state = { packets: [], skipped: 0, missing: [], running: true };
     try {
-      const { id, missing_nodes: absent } = await request("POST", "traces", { body });
-      url.current = path`traces/${id}`;
+      const { id, missing_nodes: absent } = await request("POST", "packet-traces", { body });
+      url.current = path`packet-traces/${id}`;
       for (let cursor; state.running; ) {
         const page = await request("GET", withQuery(url.current, { cursor }));
         const packets = [...state.packets, ...page.packets].slice(-kept);
