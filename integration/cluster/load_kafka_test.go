@@ -13,8 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-func consume(topic string) []kgo.Opt { return []kgo.Opt{kgo.ConsumeTopics(topic)} }
-
 // kafkaClient makes a client that finds the cluster by any of the nodes.
 func kafkaClient(nodes []*harness.Node, opts ...kgo.Opt) (*kgo.Client, error) {
 	var seeds []string
