@@ -53,7 +53,7 @@ type splitClients struct {
 	near, far *harness.Node
 }
 
-// channel returns a channel whose connection outlasts a stall of the test.
+// channel returns a channel whose connection stays open during a stall of the test.
 func (s *splitClients) channel(n *harness.Node) *amqp.Channel {
 	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/", amqp.Config{Heartbeat: time.Minute})
 	harness.Must(s.t, err)

@@ -42,7 +42,7 @@ type Config struct {
 	Sessions *session.Service
 }
 
-// Meter implements cluster.Meter. It measures rates on every replica, so that they outlast a change
+// Meter implements cluster.Meter. It measures rates on every replica, so that they survive a change
 // of the leader and a split. It is safe for concurrent use.
 type Meter struct {
 	cfg     Config

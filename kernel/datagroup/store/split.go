@@ -149,7 +149,7 @@ func (p *proposer) lastCommand(term uint64, body []byte) (<-chan fsm.CommandResu
 func (rep *Replica) LastSplit() (group uint32, note []byte, pending bool) { return rep.fsm.LastSplit() }
 
 // SessionCopies returns the groups that splits of this one have given a copy of a session's QoS 2 state.
-// Whoever fences, updates or forgets the session here must do so there too.
+// A caller that fences, updates or deletes the session here must do so there too.
 func (rep *Replica) SessionCopies(session string) []uint32 { return rep.fsm.SessionCopies(session) }
 
 // dropPartition forgets a partition that has left, and its windows. The shard does not lead.
