@@ -16,11 +16,13 @@ const minRecent = 1024
 // applied that. A declaration that finds its object then waits for that change alone. It is safe
 // for concurrent use.
 type recentChanges struct {
-	synced func() uint64 // controller.Client.Synced
+	synced  func() uint64 // controller.Client.Synced
+	visible func() uint64 // the latest revision that any part of the view shows
 
 	mu        sync.Mutex
 	revisions map[objectKey]uint64
 	floor     uint64 // the revision of all other objects is at most this one
+	watched   uint64 // the last revision that watch has recorded
 	pruneAt   int
 }
 
@@ -49,6 +51,7 @@ func (r *recentChanges) watch(_, after *catalog.State, changes []catalog.Op) {
 	revision := after.Revision()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.watched = max(r.watched, revision)
 	if changes == nil {
 		r.floor = max(r.floor, revision)
 	}
@@ -82,7 +85,12 @@ func (ch *change) found(keys ...objectKey) {
 
 // revision returns a revision that includes the last write of an object.
 func (r *recentChanges) revision(key objectKey) uint64 {
+	visible := r.visible()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if visible > r.watched {
+		// The view shows a change before it calls watch, and that change may have written the object.
+		return visible
+	}
 	return max(r.floor, r.revisions[key])
 }

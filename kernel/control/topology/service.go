@@ -104,6 +104,7 @@ func New(cfg Config) *Service {
 	s.cleanup.wake = make(chan struct{}, 1)
 	s.placer.loads = cfg.Loads
 	s.recent.synced = cfg.Controller.Synced
+	s.recent.visible = func() uint64 { return s.view.State().Revision() }
 	s.recent.revisions = make(map[objectKey]uint64)
 	s.unwatch = s.view.Watch(s.recent.watch)
 	s.recent.watch(nil, s.view.State(), nil)
