@@ -44,7 +44,8 @@ type setting struct {
 
 var settings = []setting{
 	{"cluster.data_groups", func(s catalog.Settings) string { return strconv.Itoa(s.DataGroups) }, func(s *catalog.Settings, text string) (err error) {
-		if s.DataGroups, err = strconv.Atoi(text); err != nil || s.DataGroups < 0 || s.DataGroups > maxDataGroups {
+		s.DataGroups, err = strconv.Atoi(text)
+		if err != nil || s.DataGroups < 0 || s.DataGroups > maxDataGroups {
 			return fmt.Errorf("want a number from 0 to %d", maxDataGroups)
 		}
 		return nil

@@ -120,7 +120,8 @@ func (c *call) find(conn *broker.Conn, query status.FindQuery) (*status.FindResu
 func parseFindQuery(q url.Values, limits browseLimits) (query status.FindQuery, err error) {
 	// describePayload needs more than it keeps, to tell that it cuts a payload or a character.
 	query = status.FindQuery{MaxCopies: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
-	if query.Predicate, err = parsePredicate(q); err != nil {
+	query.Predicate, err = parsePredicate(q)
+	if err != nil {
 		return query, err
 	}
 	for parameter, header := range map[string]string{"message_id": kernel.HeaderMessageID, "correlation_id": kernel.HeaderCorrelationID} {

@@ -103,7 +103,8 @@ func parseTraceCursor(cursor string) (map[string]uint64, error) {
 	}
 	from := map[string]uint64{}
 	for node := range values {
-		if from[node], err = strconv.ParseUint(values.Get(node), 10, 64); err != nil || node != url.PathEscape(node) {
+		from[node], err = strconv.ParseUint(values.Get(node), 10, 64)
+		if err != nil || node != url.PathEscape(node) {
 			return nil, invalid
 		}
 	}

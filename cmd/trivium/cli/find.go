@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -52,9 +50,7 @@ func (a *app) find(c *client, query url.Values, limit int) error {
 	if err != nil && len(rows) == 0 {
 		return err
 	}
-	if cursor := query.Get("cursor"); cursor != "" {
-		fmt.Fprintf(os.Stderr, "The search is not complete. Continue it with --cursor %s\n", cursor)
-	}
+	printCursor(query)
 	copies := make([]foundCopy, len(rows))
 	for i, row := range rows {
 		copies[i].row = row
@@ -82,11 +78,7 @@ func (c *client) collectCopies(at string, query url.Values, limit int) (found ra
 	defer p.finish()
 	var skipped []error
 	for limit == 0 || len(found) < limit {
-		count := searchPageSize
-		if limit > 0 {
-			count = min(count, limit-len(found))
-		}
-		query.Set("count", strconv.Itoa(count))
+		setPageSize(query, limit, len(found))
 		var page findPage
 		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
 			return found, errors.Join(append(skipped, err)...)

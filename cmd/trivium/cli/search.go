@@ -109,6 +109,22 @@ func (a *app) setTruncate(query url.Values) {
 	}
 }
 
+// setPageSize asks for the matches that are missing to reach limit, which is 0 for all.
+func setPageSize(query url.Values, limit, found int) {
+	count := searchPageSize
+	if limit > 0 {
+		count = min(count, limit-found)
+	}
+	query.Set("count", strconv.Itoa(count))
+}
+
+// printCursor says how to continue a search that has stopped early.
+func printCursor(query url.Values) {
+	if cursor := query.Get("cursor"); cursor != "" {
+		fmt.Fprintf(os.Stderr, "The search is not complete. Continue it with --cursor %s\n", cursor)
+	}
+}
+
 // search prints up to limit matches. After a failure it prints those that it has.
 func (a *app) search(c *client, at string, query url.Values, limit int) error {
 	a.setTruncate(query)
@@ -116,9 +132,7 @@ func (a *app) search(c *client, at string, query url.Values, limit int) error {
 	if err != nil && len(found) == 0 {
 		return err
 	}
-	if cursor := query.Get("cursor"); cursor != "" {
-		fmt.Fprintf(os.Stderr, "The search is not complete. Continue it with --cursor %s\n", cursor)
-	}
+	printCursor(query)
 	return errors.Join(err, a.print(found, []column{
 		{"partition", "partition"}, {"offset", "offset"}, {"state", "state"}, {"routing-key", "routing_key"}, {"key", "key"},
 		{"bytes", "payload_bytes"}, {"payload", "payload"},
@@ -132,11 +146,7 @@ func (c *client) collectMatches(at string, query url.Values, limit int) (found r
 	})
 	defer p.finish()
 	for limit == 0 || len(found) < limit {
-		count := searchPageSize
-		if limit > 0 {
-			count = min(count, limit-len(found))
-		}
-		query.Set("count", strconv.Itoa(count))
+		setPageSize(query, limit, len(found))
 		var page searchPage
 		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
 			return found, err

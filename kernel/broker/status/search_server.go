@@ -73,7 +73,8 @@ func (s *searchServer) Step(ctx context.Context, req *statuspb.StepRequest) (*st
 	if err != nil {
 		return nil, err
 	}
-	if scan.Next, scan.End, err = d.offsets(); err != nil {
+	scan.Next, scan.End, err = d.offsets()
+	if err != nil {
 		return nil, err
 	}
 	if err := s.groups.Scan(ctx, &scan, examine); err != nil {

@@ -106,7 +106,8 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 	for _, a := range p.appends {
 		id, skip := a.key.ID, false
 		if p.opt.QoS2 != nil {
-			if a.key, skip, err = p.qos2Key(&a); err != nil {
+			a.key, skip, err = p.qos2Key(&a)
+			if err != nil {
 				return false, err
 			}
 		}
