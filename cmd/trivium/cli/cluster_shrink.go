@@ -32,10 +32,12 @@ func (a *app) clusterShrink() *cobra.Command {
 		}
 		if ifReachable {
 			var s clusterInfo
-			if err := c.get("cluster", &s); err != nil {
+			switch err := c.get("cluster", &s); {
+			case refusesLogin(err): // the cluster runs, and may have surplus nodes
+				return err
+			case err != nil:
 				return a.report(start, map[string]any{"removed": []string{}}, "no node removed, because the status is not available: %v", err)
-			}
-			if len(s.surplus(size)) == 0 { // a quorum is not needed for that
+			case len(s.surplus(size)) == 0: // a quorum is not needed for that
 				return a.report(start, map[string]any{"removed": []string{}}, "the cluster has no node above %d", size)
 			}
 		}
@@ -47,8 +49,14 @@ func (a *app) clusterShrink() *cobra.Command {
 	})
 	cmd.Long = "Remove all nodes whose ID is above SIZE, one at a time and as `trivium cluster remove` does.\n" +
 		"Unreachable nodes go first. The Helm chart runs this before it deletes pods."
-	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if the cluster's status cannot be read")
+	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if no node can report the cluster's status; a refused login still fails")
 	return cmd
+}
+
+// refusesLogin reports whether a node has refused the credentials or their rights.
+func refusesLogin(err error) bool {
+	refusal, ok := errors.AsType[*apiError](err)
+	return ok && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, refusal.status)
 }
 
 // shrink removes the nodes above size, and returns their names.
@@ -56,7 +64,7 @@ func shrink(c *client, size int) ([]string, error) {
 	removed := []string{}
 	for failing := (time.Time{}); ; {
 		node, err := removeNext(c, size)
-		switch refusal, _ := errors.AsType[*apiError](err); {
+		switch {
 		case err == nil && node == "":
 			return removed, nil
 		case err == nil:
@@ -64,7 +72,7 @@ func shrink(c *client, size int) ([]string, error) {
 			removed = append(removed, node)
 			failing = time.Time{}
 			continue
-		case refusal != nil && refusal.status == http.StatusUnauthorized:
+		case refusesLogin(err):
 			return removed, err
 		case failing.IsZero():
 			failing = time.Now()

@@ -224,3 +224,13 @@ func isUsage(err error) bool {
 	_, ok := errors.AsType[UsageError](err)
 	return ok
 }
+
+// A rollback of the Helm chart deletes pods if this command succeeds.
+func TestShrinkIfReachableFailsIfTheLoginIsRefused(t *testing.T) {
+	for status, passes := range map[int]bool{401: false, 403: false, 429: false, 503: true} {
+		_, _, err := run(t, status, `{"error":"refused","reason":"refused"}`, "", "cluster", "shrink", "1", "--if-reachable")
+		if (err == nil) != passes {
+			t.Errorf("after status %d: got error %v, want success: %t", status, err, passes)
+		}
+	}
+}
