@@ -81,6 +81,16 @@ func TestSystemdReloadsWithoutProcps(t *testing.T) {
 	await(t, "trivium log-level | grep debug")
 }
 
+func TestSystemdReportsTheResultOfAReload(t *testing.T) {
+	installPackage(t, deb)
+	before := sh(t, mainPID)
+	sh(t, "echo 'proxy: {trusted: [10.0.0.1]}' >>%s; systemctl reload trivium", packagedConfig) // only a warning
+	sh(t, "echo 'amqp: {lisen: off}' >>%s", packagedConfig)
+	wantFailure(t, "failed", "systemctl reload trivium")
+	await(t, "journalctl --unit trivium | grep 'unknown key amqp.lisen'")
+	wantOutput(t, before, "systemctl is-active trivium; trivium health; "+mainPID)
+}
+
 func TestSystemdRetriesUntilTheListenAddressExists(t *testing.T) {
 	installPackage(t, deb)
 	const address = "192.0.2.1"

@@ -53,6 +53,16 @@ func TestConfigCheck(t *testing.T) {
 	}
 }
 
+func TestConfigCheckAllowsOnlyWarningsOnRequest(t *testing.T) {
+	warning := []string{"TRIVIUM_PROXY_TRUSTED=10.0.0.1"}
+	for flags, want := range map[string]int{"": 1, "--allow-warnings": 0, "--allow-warnings --log-level loud": 1} {
+		out, _, code := command(t, warning, strings.Fields("config check "+flags)...)
+		if code != want || !strings.Contains(out, "proxy.header") {
+			t.Errorf("config check %s: got exit code %d and %q, want %d and the warning", flags, code, out, want)
+		}
+	}
+}
+
 // The configured administrator replaces guest, and anonymous clients are refused.
 func TestAccessSettings(t *testing.T) {
 	t.Setenv("TRIVIUM_ADMIN_USER", "root")

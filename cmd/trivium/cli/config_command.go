@@ -24,6 +24,7 @@ func configCommand() *cobra.Command {
 
 func configCheckCommand() *cobra.Command {
 	var flags config.Flags
+	var allowWarnings bool
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "Validate the configuration",
@@ -32,15 +33,16 @@ func configCheckCommand() *cobra.Command {
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := config.Load(&flags, os.Environ())
-			return printProblems(cmd.OutOrStdout(), err)
+			return printProblems(cmd.OutOrStdout(), err, allowWarnings)
 		},
 	}
 	flags.Register(cmd.Flags())
+	cmd.Flags().BoolVar(&allowWarnings, "allow-warnings", false, "succeed if the node would start despite the problems")
 	return cmd
 }
 
-// printProblems prints the problems in err, one per line.
-func printProblems(w io.Writer, err error) error {
+// printProblems prints the problems in err, one per line, and fails unless all are allowed.
+func printProblems(w io.Writer, err error, allowWarnings bool) error {
 	problems, ok := errors.AsType[config.Problems](err)
 	if !ok {
 		_, err := fmt.Fprintln(w, "ok")
@@ -50,6 +52,9 @@ func printProblems(w io.Writer, err error) error {
 		if _, err := fmt.Fprintln(w, p); err != nil {
 			return err
 		}
+	}
+	if allowWarnings && problems.Fatal() == nil {
+		return nil
 	}
 	return fmt.Errorf("configuration problems found: %d", len(problems))
 }
