@@ -112,7 +112,7 @@ func TestExportOfPasswordHashesIsAudited(t *testing.T) {
 	for _, path := range []string{"users?columns=name,tags", "users/guest?columns=name", "definitions/%2F", "whoami"} {
 		full.api().Call(t, http.MethodGet, path, nil)
 	}
-	revealing := []string{"users", "users?columns=name,password_hash", "users/guest", "users/without-permissions", "definitions"}
+	revealing := []string{"users", "users?columns=name,password_hash", "users?columns=scram_keys", "users/guest", "users/without-permissions", "definitions"}
 	for _, path := range revealing {
 		full.api().Call(t, http.MethodGet, path, nil)
 	}

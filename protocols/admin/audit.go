@@ -131,7 +131,7 @@ func (c *call) auditHashExport(userCount int) {
 // auditUserListing is auditHashExport for a response that the columns parameter may restrict.
 func (c *call) auditUserListing(users int) {
 	columns := c.r.URL.Query().Get("columns")
-	if columns == "" || strings.Contains(columns, "password_hash") {
+	if columns == "" || strings.Contains(columns, "password_hash") || strings.Contains(columns, "scram_") {
 		c.auditHashExport(users)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // userInfo describes a user in listings and exports.
@@ -14,12 +15,13 @@ type userInfo struct {
 	Tags      []string      `json:"tags"`
 	Limits    kernel.Quotas `json:"limits"`
 	Roles     []string      `json:"roles,omitempty"`
+	auth.ExportedScram
 }
 
 func describeUser(u *kernel.User) userInfo {
 	info := userInfo{
 		Name: u.Name, Hash: users.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: u.Quotas.With(nil),
-		Roles: u.Roles,
+		Roles: u.Roles, ExportedScram: auth.ExportScram(u),
 	}
 	return info
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // UserSettings is the part of a definition that is also the body of PUT /api/users/{name}.
@@ -19,6 +20,8 @@ type UserSettings struct {
 	Roles *[]string `json:"roles"`
 	// Keep leaves the password unchanged. It is a Trivium extension.
 	Keep Bool `json:"keep_password"`
+	// The SCRAM keys are a Trivium extension too.
+	auth.ExportedScram
 }
 
 // Spec converts the settings of a user.
@@ -28,10 +31,13 @@ func (b *UserSettings) Spec(name string) (users.UserSpec, error) {
 	}
 	spec := users.UserSpec{Name: name, Tags: *b.Tags, Roles: b.Roles, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
 	switch {
+	case b.Password != nil && *b.Password != "": // it may have been added to an export, which has a hash
+		spec.Password = b.Password
 	case b.Hash != nil && *b.Hash == "":
 		spec.NoPassword = true
 	case b.Hash != nil:
 		spec.PasswordHash = b.Hash
+		spec.Scram = b.ExportedScram
 	default:
 		spec.Password = b.Password
 	}

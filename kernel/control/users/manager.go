@@ -4,6 +4,7 @@ package users
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -45,6 +46,7 @@ type Manager struct {
 	logins       *authenticator
 	chain        []*link
 	bootstrapped chan struct{}
+	hasAdmin     atomic.Bool // the configuration names an administrator
 }
 
 // NewManager returns a manager that works until ctx ends. Client logins wait for Bootstrap.
@@ -118,6 +120,7 @@ func (m *Manager) Directory() *auth.Directory { return m.cfg.View.Directory() }
 func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 	var u *kernel.User
 	var guestDisabled bool
+	m.hasAdmin.Store(admin.User != "")
 	err := m.update(ctx, func(tx *controller.Tx) (err error) {
 		first := tx.State.Unclaimed()
 		if first {

@@ -27,7 +27,9 @@ type UserSpec struct {
 	// cannot be derived from one.
 	PasswordHash  *string
 	HashAlgorithm kernel.HashAlgorithm
-	NoPassword    bool
+	// Scram is ignored unless it was exported with PasswordHash.
+	Scram      auth.ExportedScram
+	NoPassword bool
 	// Quotas replace the user's quotas of the same names.
 	Quotas kernel.Quotas
 }
@@ -75,8 +77,10 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 				return err
 			}
 			users[i] = kernel.User{Name: spec.Name, Tags: slices.Clone(spec.Tags)}
-			keep[i], err = spec.secret(&users[i])
-			return err
+			if keep[i], err = spec.secret(&users[i]); err != nil {
+				return err
+			}
+			return m.markGuestAsImported(&users[i])
 		})
 	}
 	if err := hashing.Wait(); err != nil {
@@ -92,7 +96,7 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 			if ok {
 				u.Quotas = old.Quotas
 				u.Roles = old.Roles
-				if keep[i] || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
+				if keep[i] || u.Password == old.Password && len(u.Scram) == 0 { // an unchanged hash keeps its SCRAM keys
 					u.Password, u.Scram = old.Password, old.Scram
 				}
 			}
@@ -145,10 +149,20 @@ func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 		u.Scram, err = auth.ScramKeys(*spec.Password)
 		return false, err
 	case spec.PasswordHash != nil:
-		u.Password, err = auth.ParseHash(*spec.PasswordHash, spec.HashAlgorithm)
+		u.Password, u.Scram, err = spec.parseHash()
 		return false, err
 	}
 	return !spec.NoPassword, nil
+}
+
+// parseHash returns spec.PasswordHash, which must be set, and the SCRAM keys that belong to it.
+func (spec *UserSpec) parseHash() (kernel.PasswordHash, []kernel.ScramKey, error) {
+	hash, err := auth.ParseHash(*spec.PasswordHash, spec.HashAlgorithm)
+	if err != nil {
+		return hash, nil, err
+	}
+	keys, err := spec.Scram.KeysFor(hash)
+	return hash, keys, err
 }
 
 // DropUser deletes a user with its permissions and sessions and closes its connections.
@@ -177,7 +191,7 @@ func (spec *UserSpec) Check() error {
 	case spec.Password != nil:
 		return auth.ValidatePassword(*spec.Password)
 	case spec.PasswordHash != nil:
-		_, err := auth.ParseHash(*spec.PasswordHash, spec.HashAlgorithm)
+		_, _, err := spec.parseHash()
 		return err
 	}
 	return nil
@@ -215,6 +229,22 @@ func guestTenants(state *catalog.State) (names []string) {
 	return names
 }
 
+// isBuiltInGuest reports whether u is the user that a first start creates, or a copy of it. No
+// other has both a SHA-256 hash and SCRAM keys.
+func isBuiltInGuest(u *kernel.User) bool {
+	return u.Name == auth.DefaultUser && u.Password.Algorithm == kernel.HashSHA256 && len(u.Scram) > 0 &&
+		auth.CheckPassword(u.Password, auth.DefaultPassword)
+}
+
+// markGuestAsImported gives a copy of the built-in guest an ordinary hash if an administrator is
+// configured. Otherwise disableGuest would undo the import at the next start.
+func (m *Manager) markGuestAsImported(u *kernel.User) (err error) {
+	if m.hasAdmin.Load() && isBuiltInGuest(u) {
+		u.Password, err = auth.HashPassword(auth.DefaultPassword)
+	}
+	return err
+}
+
 // disableGuest removes the password, tags and permissions of a guest that still has the
 // default password, once another administrator is configured. The user is kept, because
 // deleting it would discard its MQTT sessions and their queued messages.
@@ -223,10 +253,9 @@ func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
 		return false
 	}
 	// A guest created or imported after the administrator is deliberate and must survive
-	// a restart. Only the built-in guest has both a SHA-256 hash and SCRAM keys.
+	// a restart.
 	guest, _ := tx.State.User(auth.DefaultUser)
-	_, adminExisted := tx.State.User(admin.User)
-	if builtIn := guest.Password.Algorithm == kernel.HashSHA256 && len(guest.Scram) > 0; adminExisted && !builtIn {
+	if _, adminExisted := tx.State.User(admin.User); adminExisted && !isBuiltInGuest(guest) {
 		return false
 	}
 	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
