@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
@@ -49,6 +50,7 @@ type keys struct {
 	mu          sync.Mutex
 	cert        *tls.Certificate
 	roots       *x509.CertPool
+	rootsPEM    []byte
 	read        time.Time
 	lastError   time.Time // when a reload failure was last logged
 	lastWarning time.Time // when the expiry warning was last logged
@@ -71,12 +73,12 @@ func (k *keys) load() error {
 	if err != nil {
 		return fmt.Errorf("certificate %s with key %s: %w", k.files.Cert, k.files.Key, err)
 	}
-	pem, err := os.ReadFile(k.files.CA)
+	rootsPEM, err := os.ReadFile(k.files.CA)
 	if err != nil {
 		return fmt.Errorf("cluster CA: %w", err)
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
+	if !roots.AppendCertsFromPEM(rootsPEM) {
 		return fmt.Errorf("cluster CA: %s contains no certificate", k.files.CA)
 	}
 	if err := checkCertName(cert.Leaf, k.node); err != nil {
@@ -86,6 +88,7 @@ func (k *keys) load() error {
 		return fmt.Errorf("%s is invalid or not signed by the CA in %s: %w", k.files.Cert, k.files.CA, err)
 	}
 	k.cert, k.roots = &cert, roots
+	k.rootsPEM = rootsPEM
 	return nil
 }
 
@@ -200,6 +203,22 @@ func (mgr *Manager) CertificateExpiry() (until time.Time, ok bool) {
 	}
 	cert, _ := mgr.keys.current()
 	return cert.Leaf.NotAfter, true
+}
+
+// Certificates returns this node's cluster certificate with its intermediates, and the cluster's CAs,
+// in DER. They must not be modified. Both are nil if cluster TLS is off.
+func (mgr *Manager) Certificates() (chain, roots [][]byte) {
+	k := mgr.keys
+	if k == nil {
+		return nil, nil
+	}
+	cert, _ := k.current()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for block, rest := pem.Decode(k.rootsPEM); block != nil; block, rest = pem.Decode(rest) {
+		roots = append(roots, block.Bytes)
+	}
+	return cert.Certificate, roots
 }
 
 // warn logs once a day that the certificate has expired or expires soon. Established

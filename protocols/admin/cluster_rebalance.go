@@ -23,6 +23,17 @@ func clusterRebalance(c *call) error {
 	return clusterStatus(c)
 }
 
+// rebalanceQueues is POST /api/rebalance/queues, RabbitMQ's form of clusterRebalance. It also succeeds
+// without a cluster.
+func rebalanceQueues(c *call) error {
+	if c.s.cluster != nil {
+		if err := c.s.cluster.Rebalance(c.r.Context()); err != nil {
+			return err
+		}
+	}
+	return c.noContent()
+}
+
 // clusterRebalancePlan is GET /api/cluster/rebalance/plan.
 func clusterRebalancePlan(c *call) error {
 	steps, err := c.s.cluster.PreviewRebalance(c.r.Context())

@@ -101,7 +101,10 @@ func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, erro
 	return []kernel.ReplicaChecksum{{Catalog: true, Index: 5, Records: 2}, {Index: 7, Records: 1}, {Tenant: "/", Topic: "q", Partition: 3, End: 9, Records: 10, Windows: 11}}, nil
 }
 
-func (f *fakeCluster) Rebalance(context.Context) error { return nil }
+func (f *fakeCluster) Rebalance(context.Context) error {
+	f.lastOp = "rebalance"
+	return nil
+}
 
 func (f *fakeCluster) Isolate(context.Context, kernel.TopicID) (uint32, error) { return 4, nil }
 
@@ -183,7 +186,9 @@ func TestClusterResources(t *testing.T) {
 		{"monitoring", "GET", "cluster/version", "", 200, `"min_cluster_version":`, ""},
 		{"monitoring", "POST", "cluster/finalize", "", 401, "", ""},
 		{"administrator", "POST", "cluster/finalize", "", 200, `"cluster_version":`, ""},
-		{"administrator", "POST", "cluster/rebalance", "", 200, `"leader":"1"`, ""},
+		{"administrator", "POST", "cluster/rebalance", "", 200, `"leader":"1"`, "rebalance"},
+		{"monitoring", "POST", "rebalance/queues", "", 401, "", ""},
+		{"administrator", "POST", "rebalance/queues", "", 204, "", "rebalance"},
 	} {
 		f.lastOp = ""
 		status, b := send(t, tt.method, node.url+"/api/"+tt.path, tt.user, "secret", tt.body)

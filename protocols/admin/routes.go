@@ -44,6 +44,7 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
 	{"cluster/rebalance/plan", roleNodeAdministrator, methods{onGet: inCluster(clusterRebalancePlan)}},
 	{"cluster/rebalance/pause", roleNodeAdministrator, methods{onPut: inCluster(clusterPause(true)), onDelete: inCluster(clusterPause(false))}},
+	{"rebalance/queues", roleNodeAdministrator, methods{onPost: rebalanceQueues}},
 })
 
 var clusterResources = []resource{
@@ -193,6 +194,7 @@ var checkResources = []resource{
 	{"health/checks/metadata-store/initialized", roleMonitoring, methods{onGet: checkReady}},
 	{"health/checks/port-listener/{port}", roleMonitoring, methods{onGet: checkPort}},
 	{"health/checks/protocol-listener/{protocol}", roleMonitoring, methods{onGet: checkProtocol}},
+	{"health/checks/certificate-expiration/{within}/{unit}", roleMonitoring, methods{onGet: checkCertificateExpiry}},
 	{"health/checks/node-is-quorum-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},
 	{"health/checks/node-is-mirror-sync-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},
 }

@@ -61,6 +61,8 @@ type Config struct {
 	Version string
 	// Listeners returns the node's listening sockets. It may be nil.
 	Listeners func() []Listener
+	// TLSListeners returns the sockets that use TLS, including the cluster's. It may be nil.
+	TLSListeners func() []TLSListener
 	// KafkaMembers decodes the stored metadata of a Kafka consumer group. It may be nil.
 	KafkaMembers func(metadata []byte) []kernel.GroupMember
 	// KafkaGroupType returns the type of the group with that metadata. It may be nil.

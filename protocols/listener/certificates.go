@@ -63,6 +63,9 @@ func (f Files) load() (*certSet, error) {
 // Expiry returns the time at which the server certificate expires.
 func (c *Certificates) Expiry() time.Time { return c.current.Load().pair.Leaf.NotAfter }
 
+// Chain returns the server certificate and its intermediates in DER. They must not be modified.
+func (c *Certificates) Chain() [][]byte { return c.current.Load().pair.Certificate }
+
 // Reloads returns the number of successful and failed reloads.
 func (c *Certificates) Reloads() (good, bad uint64) { return c.good.Load(), c.bad.Load() }
 

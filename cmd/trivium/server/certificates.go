@@ -2,10 +2,12 @@ package server
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/protocols/admin"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -51,4 +53,29 @@ func (r certReloader) warnIfExpired() {
 	if until := r.certificates.Expiry(); time.Now().After(until) {
 		r.log.Error().Time("expires", until).Msg("the TLS certificate has expired")
 	}
+}
+
+// tlsListeners describes the certificates in use for the management API. The broker must be open.
+func (n *process) tlsListeners() (list []admin.TLSListener) {
+	for _, b := range n.bound {
+		if !b.TLS {
+			continue
+		}
+		l := admin.TLSListener{Protocol: b.Name, Address: b.l.Addr().String(), CertFile: n.config.TLS.Cert, Chain: n.binder.certificates.Chain()}
+		if b.ClientAuth != listener.ClientAuthOff && n.clientCAs != nil {
+			var files []string
+			for _, a := range n.clientCAs.cfg.Authorities {
+				files = append(files, a.File)
+			}
+			l.CAFile = strings.Join(files, ",")
+			l.CAs = n.clientCAs.store.Certificates()
+		}
+		list = append(list, l)
+	}
+	if files, cluster := n.config.Cluster.Certificates(), n.broker.Node.Cluster; files != nil && cluster != nil {
+		l := admin.TLSListener{Protocol: "clustering", Address: string(n.config.Cluster.Listen), CertFile: files.Cert, CAFile: files.CA}
+		l.Chain, l.CAs = cluster.Certificates()
+		list = append(list, l)
+	}
+	return list
 }

@@ -352,7 +352,7 @@ func (n *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
 		Cluster: clusterName, Version: Version, Ready: n.ready, Listeners: n.listeners, Gatherer: n.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType,
-		Audit: n.audit.Log, Forwarding: n.config.Proxy.Forwarding(), Issuers: n.issuers,
+		Audit: n.audit.Log, Forwarding: n.config.Proxy.Forwarding(), Issuers: n.issuers, TLSListeners: n.tlsListeners,
 		Memory: int64(n.memory.HTTP), Log: n.log.With().Str("listener", "http").Logger(),
 	})
 }

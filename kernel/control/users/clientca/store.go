@@ -156,6 +156,14 @@ func earlier(a, b time.Time) time.Time {
 // Pool returns the certificates of all authorities. The pointer changes with each Reload.
 func (s *Store) Pool() *x509.CertPool { return s.current.Load().pool }
 
+// Certificates returns the certificates of all authorities in DER. They must not be modified.
+func (s *Store) Certificates() (list [][]byte) {
+	for _, a := range s.current.Load().anchors {
+		list = append(list, a.certificate.Raw)
+	}
+	return list
+}
+
 // Check returns until when the verified chains of a client are valid. It returns an error if a
 // certificate is revoked or has expired, or if their CA is no longer trusted.
 func (s *Store) Check(chains [][]*x509.Certificate) (until time.Time, err error) {

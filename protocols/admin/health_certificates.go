@@ -1,0 +1,85 @@
+package admin
+
+import (
+	"crypto/x509"
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// TLSListener describes a socket that uses TLS, and the certificates that it has loaded.
+type TLSListener struct {
+	Protocol string
+	Address  string // host:port
+	CertFile string
+	Chain    [][]byte // the certificate and its intermediates, in DER
+	CAFile   string   // several paths are separated by commas
+	CAs      [][]byte // those that verify peers, in DER
+}
+
+// expiringListener is an element of "expired" in a failed certificate-expiration check.
+type expiringListener struct {
+	Node          string   `json:"node"`
+	Protocol      string   `json:"protocol"`
+	Interface     string   `json:"interface"`
+	Port          int      `json:"port"`
+	CertFile      string   `json:"certfile"`
+	CAFile        string   `json:"cacertfile"`
+	CertExpiresOn []string `json:"certfile_expires_on"`
+	CAExpiresOn   []string `json:"cacertfile_expires_on"`
+}
+
+// unitDays has the lengths of RabbitMQ's units of time.
+var unitDays = map[string]float64{"days": 1, "weeks": 7, "months": 365.0 / 12, "years": 365}
+
+// checkCertificateExpiry is GET /api/health/checks/certificate-expiration/{within}/{unit}.
+func checkCertificateExpiry(c *call) error {
+	within, err := strconv.Atoi(c.args[0])
+	if err != nil && !errors.Is(err, strconv.ErrRange) {
+		return badRequest("Invalid expiration value.")
+	}
+	unit, ok := unitDays[strings.ToLower(c.args[1])]
+	if !ok {
+		return badRequest("Time unit not recognised. Supported units: days, weeks, months, years.")
+	}
+	var listeners []TLSListener
+	if c.s.cfg.TLSListeners != nil {
+		listeners = c.s.cfg.TLSListeners()
+	}
+	days := float64(within) * unit
+	var expiring []expiringListener
+	for _, l := range listeners {
+		e := expiringListener{
+			Node: nodeName(c.s.id), Protocol: l.Protocol, CertFile: l.CertFile, CAFile: l.CAFile,
+			CertExpiresOn: expiriesWithin(l.Chain, days), CAExpiresOn: expiriesWithin(l.CAs, days),
+		}
+		if len(e.CertExpiresOn)+len(e.CAExpiresOn) == 0 {
+			continue
+		}
+		host, port, _ := net.SplitHostPort(l.Address) // the address is bound, so it is valid
+		e.Interface = host
+		e.Port, _ = strconv.Atoi(port)
+		expiring = append(expiring, e)
+	}
+	if len(expiring) == 0 {
+		return c.checkResult("", nil)
+	}
+	return c.checkResult("Certificates expiring", map[string]any{"expired": expiring})
+}
+
+// expiriesWithin returns the times in UTC, sorted, of the certificates that expire within so many days.
+func expiriesWithin(certificates [][]byte, days float64) []string {
+	const secondsPerDay = 24 * 60 * 60
+	deadline := float64(time.Now().Unix()) + days*secondsPerDay // a time.Duration ends at 292 years
+	times := []string{}
+	for _, der := range certificates {
+		if c, err := x509.ParseCertificate(der); err == nil && float64(c.NotAfter.Unix()) < deadline {
+			times = append(times, c.NotAfter.UTC().Format(time.DateTime))
+		}
+	}
+	slices.Sort(times)
+	return times
+}
