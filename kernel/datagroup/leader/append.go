@@ -89,8 +89,14 @@ func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagro
 func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
 	if len(a.Puts) > 0 {
 		for _, check := range l.host.onPut {
-			if err := check(l.location, a.Puts); err != nil {
+			omit, err := check(l.location, a.Puts, a.Key.ID)
+			if err != nil {
 				return err
+			}
+			if omit {
+				without := *a // the caller may send a again
+				without.Puts = nil
+				a = &without
 			}
 		}
 	}

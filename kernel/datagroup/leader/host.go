@@ -71,7 +71,7 @@ type Host struct {
 	onKV          []func(group uint32, index uint64, kvs []kernel.KV)
 	onDeadLetters func(*store.DeadLetterBatch)
 	forwarder     Forwarder // may be nil
-	onPut         []func(kernel.Location, []kernel.KV) error
+	onPut         []PutCheck
 	onSplit       []func(*catalog.State, *catalog.FinishSplit) []store.KeySelector
 	onIdle        func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error
 	usedAs        func(kernel.ShareGroupAddress) Use // may be nil
@@ -111,8 +111,12 @@ func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []kernel.KV)) {
 // OnDeadLetters sets the publisher of dead letters; see store.Config.OnDeadLetters.
 func (h *Host) OnDeadLetters(fn func(*store.DeadLetterBatch)) { h.onDeadLetters = fn }
 
-// OnPut adds a check of the Puts of an append. Its error rejects the append. fn must not block.
-func (h *Host) OnPut(fn func(kernel.Location, []kernel.KV) error) { h.onPut = append(h.onPut, fn) }
+// PutCheck checks the Puts of an append, whose deduplication ID may be zero. An error rejects the
+// append, and with omit it is made without them. It must not block.
+type PutCheck func(loc kernel.Location, puts []kernel.KV, id kernel.DedupID) (omit bool, err error)
+
+// OnPut adds a check of the Puts of each append.
+func (h *Host) OnPut(fn PutCheck) { h.onPut = append(h.onPut, fn) }
 
 // OnUse sets the hook that tells how the broker itself uses a queue. fn must not block.
 func (h *Host) OnUse(fn func(kernel.ShareGroupAddress) Use) { h.usedAs = fn }

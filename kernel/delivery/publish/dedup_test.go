@@ -92,8 +92,7 @@ func TestDedupDeadLetter(t *testing.T) {
 	}
 }
 
-// TestDedupRetained checks that a repeated retained message is enqueued once but retained
-// every time.
+// TestDedupRetained checks that a repeated retained message is enqueued once, and retained.
 func TestDedupRetained(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)

@@ -46,6 +46,7 @@ type Publisher struct {
 	opt        Options
 	generation uint64 // in transient.Service.Retains, if opt.Retain is set
 	joined     bool   // a joint has taken over the generation
+	retry      bool   // see checkRetry
 
 	// These are reused, so that a publish does not allocate.
 	message kernel.TransientMessage
@@ -133,7 +134,7 @@ func (p *Publisher) Close() { p.sink.close() }
 // kernel.PublishOptions.Returned.
 //
 // A target that has seen the message's deduplication ID confirms and drops it. Non-durable
-// subscribers still get duplicates.
+// subscribers get a duplicate unless this node has confirmed the message.
 func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
 	p.opt.ID, p.request.More = opt.ID, opt.More
 	matched, err = p.toExchange(exchange, key, r, &opt, token)

@@ -12,6 +12,7 @@ import (
 
 // send stores a record in a route's targets and offers it to non-durable subscribers.
 func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, done kernel.Completion, token uint64) (matched int, err error) {
+	p.retry, done = p.checkRetry(to, done)
 	p.appends = to.appends(p.appends, p.s, r, p.opt.ID)
 	awaitsNodes := to.reliableLink && p.sink.confirms && !transient.AtMostOnce(r)
 	j, err := p.store(to, r, awaitsNodes, done, token)
@@ -31,9 +32,11 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, done kernel.Comple
 		if awaitsNodes {
 			receipt = j
 		}
-		p.message = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.origin}
-		p.feeder.Feed(p.tenant.Name(), to.live, &p.message, receipt)
-		p.message = kernel.TransientMessage{}
+		if !p.retry {
+			p.message = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.origin}
+			p.feeder.Feed(p.tenant.Name(), to.live, &p.message, receipt)
+			p.message = kernel.TransientMessage{}
+		}
 		for _, name := range to.replies {
 			p.s.cfg.Replies.Send(p.tenant.Name(), name, r, receipt, p.stop)
 		}
@@ -94,7 +97,7 @@ func (p *Publisher) qos2Key(a *Append) (key kernel.IdempotencyKey, skip bool, er
 // plan applies the options of the current publish to p.appends. name is the message's topic name.
 // skipped reports whether it left out an append that is already stored.
 func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error) {
-	if p.opt.Retain {
+	if p.opt.Retain && !p.retry {
 		if err := p.planRetain(name, r); err != nil {
 			return false, err
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/kernel/rules/duplicate"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -54,8 +55,9 @@ type Service struct {
 	delayTargets sync.Map // kernel.TopicID of a delay topic to []target, by level
 	inboxes      sync.Map // kernel.TopicID to *inbox
 
-	copied copiedBatches
-	logs   exchangeLogs
+	copied    copiedBatches
+	logs      exchangeLogs
+	confirmed duplicate.Filter // see Publisher.checkRetry
 
 	denials *users.DenialLog
 }

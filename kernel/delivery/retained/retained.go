@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained/retainedpb"
+	"github.com/trivium-mq/trivium/kernel/rules/duplicate"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -53,6 +54,7 @@ type Service struct {
 	cancel  context.CancelFunc
 	unwatch func()
 	stores  *leader.Terms[*indexer]
+	written duplicate.Filter // see isRetry
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -69,15 +71,19 @@ func New(cfg Config) *Service {
 	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*indexer]{Open: s.open, Run: (*indexer).run})
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnKV(func(group uint32, index uint64, written []kernel.KV) {
+		s.noteIDs(written)
 		if st := s.store(group); st != nil {
 			st.apply(index, written)
 		}
 	})
-	cfg.Host.OnPut(func(loc kernel.Location, puts []kernel.KV) error {
-		if st := s.store(loc.Group); st != nil {
-			return st.checkLimits(puts)
+	cfg.Host.OnPut(func(loc kernel.Location, puts []kernel.KV, id kernel.DedupID) (omit bool, err error) {
+		if s.isRetry(puts, id) {
+			return true, nil
 		}
-		return nil
+		if st := s.store(loc.Group); st != nil {
+			return false, st.checkLimits(puts)
+		}
+		return false, nil
 	})
 	return s
 }

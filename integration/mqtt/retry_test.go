@@ -1,0 +1,96 @@
+package mqtt
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+func withID(id string) []byte { return wire.AppendUser(nil, "x-deduplication-id", id) }
+
+// wantRetained checks the retained message of a topic with a new subscriber.
+func wantRetained(t *testing.T, at harness.Addresses, topic, payload string) {
+	t.Helper()
+	p := open(t, at, clean(wire.V5))
+	p.subscribe(wire.Filter{Name: topic, QoS: 1})
+	p.wantArrive(topic + "=" + payload + " r1")
+	p.bye()
+}
+
+func TestRetryKeepsANewerRetainedMessageAndIsNotDeliveredAgain(t *testing.T) {
+	for qos := byte(1); qos <= 2; qos++ {
+		topic, other := name("r")+"/state", name("r")+"/state"
+		live := open(t, shared, clean(wire.V5))
+		live.subscribe(wire.Filter{Name: topic, QoS: 1})
+		first, second := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("client")))
+		first.retain(qos, topic, "old", withID("1")...)
+		first.retain(qos, topic, "", withID("2")...)
+		first.publish(topic, "event", withID("3")...)
+		second.retain(qos, topic, "new")
+		for _, p := range []*peer{first, second} {
+			p.retain(qos, topic, "old", withID("1")...)
+			p.retain(qos, topic, "", withID("2")...)
+			p.publish(topic, "event", withID("3")...)
+		}
+		first.publish(topic, "end")
+		live.wantMessages(true, "old", "", "event", "new", "end")
+		wantRetained(t, shared, topic, "new")
+
+		first.retain(qos, other, "same ID", withID("1")...)
+		wantRetained(t, shared, other, "same ID")
+	}
+}
+
+// The queue has the ID from the first attempt, but the retained store does not.
+func TestRetrySetsTheRetainedMessageThatItsFirstAttemptDidNot(t *testing.T) {
+	b := harness.Start(t, "--retained-messages=1")
+	_, ch := b.DialAMQP(t)
+	harness.Declare(t, ch, "state")
+	p := open(t, b.Addresses, clean(wire.V5))
+	p.retain(1, "other", "fills the store")
+	p.publish("state", "on", withID("1")...)
+	refused := packet(wire.V5, 1, 1, "state", "on", withID("1")...)
+	refused[0] |= 1
+	p.send(refused)
+	if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); err != nil || code != wire.QuotaExceeded {
+		t.Fatalf("PUBACK beyond the limit: got 0x%02x and %v, want Quota Exceeded", code, err)
+	}
+	p.retain(1, "other", "")
+	p.retain(1, "state", "on", withID("1")...)
+	wantRetained(t, b.Addresses, "state", "on")
+}
+
+func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
+	nodes := startCluster(t).Nodes
+	_, ch := nodes[1].DialAMQP(t)
+	harness.Declare(t, ch, "queued")
+	must(t, nodes[0].Lead()) // of the home group
+	topics := []string{"qos1/state", "qos2/state", "queued"}
+	p := open(t, nodes[0].Addresses, clean(wire.V5))
+	for _, topic := range topics {
+		p.retain(1, topic, "old", withID("1")...)
+		p.retain(1, topic, "new", withID("2")...)
+	}
+	p.retain(1, "cleared", "", withID("1")...)
+	p.retain(1, "cleared", "new", withID("2")...)
+	nodes[0].Kill()
+	must(t, nodes[1].Lead())
+
+	for _, n := range nodes[1:] {
+		p = open(t, n.Addresses, v5(name("client")))
+		for _, topic := range topics {
+			qos := byte(1)
+			if strings.HasPrefix(topic, "qos2") {
+				qos = 2
+			}
+			p.retain(qos, topic, "old", withID("1")...)
+			wantRetained(t, n.Addresses, topic, "new")
+		}
+		// The deletion is not recognized, so the retry behind it must not be dropped.
+		p.retain(1, "cleared", "", withID("1")...)
+		p.retain(1, "cleared", "new", withID("2")...)
+		wantRetained(t, n.Addresses, "cleared", "new")
+	}
+}

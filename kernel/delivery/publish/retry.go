@@ -1,0 +1,45 @@
+package publish
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/delivery/retained"
+	"github.com/trivium-mq/trivium/kernel/rules/duplicate"
+)
+
+// checkRetry reports whether this node has confirmed the current publish before. Non-durable
+// subscribers and the retained store have then had it. It returns what must get the outcome in place of done.
+func (p *Publisher) checkRetry(to *resolvedRoute, done kernel.Completion) (retry bool, _ kernel.Completion) {
+	if p.opt.ID == (kernel.DedupID{}) || len(to.live) == 0 && !p.opt.Retain {
+		return false, done
+	}
+	if p.class == quota.Essential { // a will's ID is the broker's own, and is unique only in its data group
+		return false, done
+	}
+	topic := retained.Key(retained.Scope(p.tenant), to.name)
+	if p.opt.Retain { // an earlier attempt without the flag has not retained it
+		topic = append(topic, 0)
+	}
+	key, now := duplicate.NewKey(topic, p.opt.ID), kernel.Millis()
+	if !p.s.confirmed.Admit(key, now) {
+		p.s.cfg.Discards.Add(kernel.DiscardDuplicate, 1, kernel.DiscardSource{})
+		return true, done
+	}
+	return false, &firstAttempt{Completion: done, confirmed: &p.s.confirmed, key: key, time: now}
+}
+
+// firstAttempt records the success of a publish with a deduplication ID, and passes its outcome on.
+type firstAttempt struct {
+	kernel.Completion
+	confirmed *duplicate.Filter
+	key       duplicate.Key
+	time      int64 // in Unix milliseconds
+}
+
+// Completed implements kernel.Completion.
+func (a *firstAttempt) Completed(token uint64, res kernel.Result) {
+	if res.Err == nil {
+		a.confirmed.Succeeded(a.key, a.time)
+	}
+	a.Completion.Completed(token, res)
+}
