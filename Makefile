@@ -120,7 +120,7 @@ endif
 .PHONY: test-migration
 test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 20m \
-		./integration/shovels -run TestMigration -rabbitmq "$$rabbitmq"
+		./integration/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq"
 
 .PHONY: test-amqp091
 test-amqp091: build ## run amqp091-go's own integration tests against one node

@@ -17,9 +17,10 @@ import (
 type RabbitMQConfig struct {
 	Prefix     string // the conda environment in which RabbitMQ is installed
 	Nodes      int
-	Network    bool // each node in a namespace of its own, with ClusterUser in place of guest; needs root
-	MQTT       bool // enable the MQTT plugin
-	Management bool // enable the HTTP API, without statistics
+	Network    bool     // each node in a namespace of its own, with ClusterUser in place of guest; needs root
+	MQTT       bool     // enable the MQTT plugin
+	Management bool     // enable the HTTP API, without statistics
+	Settings   []string // further lines of rabbitmq.conf
 }
 
 // RabbitMQCluster is one or more RabbitMQ nodes.
@@ -94,6 +95,7 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 	n.AMQP, _ = c.listener(n.id)
 	listeners := []string{n.AMQP}
 	settings := []string{"listeners.tcp.1 = " + n.AMQP, "distribution.listener.interface = " + host, "log.console.level = warning"}
+	settings = append(settings, c.config.Settings...)
 	var plugins []string
 	if c.config.MQTT {
 		n.MQTT, _ = c.listener(n.id)

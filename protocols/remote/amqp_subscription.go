@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -185,13 +184,7 @@ const (
 func (s *amqpSource) probe() {
 	durable, arguments := true, amqp091.Table{}
 	for s.lifetime == unknown {
-		err := s.conn.withChannel(func(ch *amqp091.Channel) error {
-			if _, err := ch.QueueDeclarePassive(s.queue, true, false, false, false, nil); err != nil {
-				return err
-			}
-			_, err := ch.QueueDeclare(s.queue, durable, false, false, false, maps.Clone(arguments))
-			return err
-		})
+		err := s.conn.redeclare(s.queue, durable, false, arguments)
 		_, rest, differs := strings.Cut(fmt.Sprint(err), "inequivalent arg '")
 		switch name, _, _ := strings.Cut(rest, "'"); {
 		case name == "durable" && durable:

@@ -25,6 +25,7 @@ type amqpTarget struct {
 	closed    chan *amqp091.Error
 	isTrivium bool
 	returned  chan amqp091.Return // has room for maxUnconfirmed
+	limit     queueLimit          // of the queue that last rejected a message
 }
 
 // maxUnconfirmed bounds the publishes in flight, and with them the buffer for returns.
@@ -81,7 +82,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 		if confirm.Wait() { // a close of the channel ends the wait too
 			batch[i].Err = nil
 		} else if !t.channel.IsClosed() {
-			batch[i].Err = errNack
+			batch[i].Err = t.rejection(batch[i])
 		}
 	}
 	t.markReturned(batch[:len(confirms)])

@@ -6,10 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 )
 
 const (
@@ -17,7 +17,10 @@ const (
 	DeadLetterPrefix = "shovel-dead-letters."
 	// HeaderError says why a message is in a shovel's dead-letter queue.
 	HeaderError = "x-shovel-error"
-	// maxErrorRunes limits its value.
+	// These hold the address of a dead letter at another broker, where it has that of its queue.
+	headerExchange   = "x-shovel-exchange"
+	headerRoutingKey = "x-shovel-routing-key"
+	// maxErrorRunes limits the value of HeaderError.
 	maxErrorRunes = 500
 )
 
@@ -63,7 +66,13 @@ func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error
 	if len(letters) == 0 {
 		return n, failure
 	}
-	if stored, err := t.storeDeadLetters(ctx, letters); err != nil {
+	stored, err := t.storeDeadLetters(ctx, letters)
+	for i, letter := range letters[:stored] {
+		if m := refused[positions[i]]; letter.atSource {
+			m.Err = Refusal(fmt.Errorf("%w; the message is in queue '%s' at the source's broker", m.Err, letter.Key))
+		}
+	}
+	if err != nil {
 		return positions[stored], fmt.Errorf("dead-letter queue: %w; the message was refused: %v", err, refused[positions[stored]].Err)
 	}
 	return n, failure
@@ -137,10 +146,48 @@ func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (
 	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.definition) {
 		return 0, errReplaced
 	}
-	if i := slices.IndexFunc(letters, func(m *Message) bool { return m.Err != nil }); i >= 0 {
-		return i, letters[i].Err
+	source := &spec.Source
+	for i, letter := range letters {
+		if kernel.CodeOf(letter.Err) == kernel.CodeTooLarge && source.Remote() && source.Protocol == AMQP && source.Queue != queue {
+			letter.Err = t.storeAtSource(ctx, letter)
+		}
+		if letter.Err != nil {
+			return i, letter.Err
+		}
 	}
 	return len(letters), nil
+}
+
+// storeAtSource publishes a dead letter that is too large for the dead-letter queue to a queue of the same
+// name at the source's broker, which has accepted it before.
+func (t *shovelTask) storeAtSource(ctx context.Context, letter *Message) error {
+	var r kernel.Record
+	copyRecord(&r, letter.View)
+	from := letter.address()
+	setText(&r, headerExchange, from.exchange)
+	setText(&r, headerRoutingKey, from.key)
+	for i := range r.Headers {
+		if h := &r.Headers[i]; h.Key == kernel.HeaderTable { // CC could route it back to the source
+			h.Value = amqpmessage.WithoutCC(h.Value)
+		}
+	}
+	view, err := NewView(&r, true)
+	if err != nil {
+		return err
+	}
+	spec := *t.spec
+	spec.Target = Endpoint{Protocol: AMQP, URIs: spec.Source.URIs, Queue: letter.Key, QueueArguments: classicQueue, Predeclared: spec.Source.Predeclared}
+	m := &Message{View: view, Topic: letter.Topic, Key: letter.Key, Err: errNotSent}
+	target, err := dial(&spec.Target, func(uri string) (Target, error) { return t.s.cfg.Remote.OpenTarget(ctx, &spec, uri) })
+	if err == nil {
+		defer target.Close()
+		err = target.Send(ctx, []*Message{m})
+	}
+	if m.Err != nil {
+		return fmt.Errorf("the message is too large for it, and queue '%s' at the source's broker did not take it: %w", letter.Key, cmp.Or(err, m.Err))
+	}
+	letter.atSource = true
+	return nil
 }
 
 func sameDeadLetters(a, b *Spec) bool {

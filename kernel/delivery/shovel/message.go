@@ -35,6 +35,7 @@ type Message struct {
 	received *kernel.View // View before the shovel changed it; may be nil
 	looped   bool         // omitted because the target has had it
 	stored   bool         // the target has it, and it waits behind a refused message
+	atSource bool         // a dead letter that is stored at the source's broker
 }
 
 // refusal is an outcome for which the message is at fault, and not the target.
