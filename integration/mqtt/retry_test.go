@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -92,5 +94,33 @@ func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 		p.retain(1, "cleared", "", withID("1")...)
 		p.retain(1, "cleared", "new", withID("2")...)
 		wantRetained(t, n.Addresses, "cleared", "new")
+	}
+}
+
+// A binding with options gets an append of its own, so a crash can fall between two appends to one data group.
+func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	options := map[string]amqp.Table{"plain": nil, "keyed": {"x-partition-key": "client-id"}, "identified": {"x-publisher-identity": true}}
+	for queue := range options {
+		harness.Declare(t, ch, queue)
+	}
+	// The queues are bound in the order of their appends, so each attempt gets one append further. The
+	// last finds them all stored.
+	for _, queue := range []string{"plain", "identified", "keyed", ""} {
+		if queue != "" {
+			must(t, ch.QueueBind(queue, "dev/state", "amq.topic", false, options[queue]))
+		}
+		p := open(t, b.Addresses, v5("device"))
+		p.send(packet(wire.V5, 2, 1, "dev/state", "on"))
+		p.want(wire.Pubrec)
+		b.Kill()
+		b.Run()
+		_, ch = b.DialAMQP(t)
+	}
+	for queue := range options {
+		if q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil); err != nil || q.Messages != 1 {
+			t.Errorf("queue %s: got %d messages and %v, want 1", queue, q.Messages, err)
+		}
 	}
 }
