@@ -78,7 +78,7 @@ func publish(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.awaitTurn(conn, x.Name, *b.Key, len(raw)); err != nil {
+	if err := c.awaitTurn(conn, topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}, len(raw)); err != nil {
 		return err
 	}
 	opt.Mandatory = true

@@ -97,7 +97,7 @@ func (t *content) headerFrame(payload []byte) error {
 	t.rawHeader = payload
 	t.state = contentBody
 	t.alias()
-	if t.admitted, err = t.ch.c.admitPublish(t.ch, &t.method, len(payload)+t.size); err != nil {
+	if t.admitted, err = t.ch.c.admitPublish(t.ch, &t.method, &t.props, len(payload)+t.size); err != nil {
 		return err
 	}
 	if t.ch.closing { // a held publish has failed

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -18,7 +20,7 @@ import (
 
 // admitPublish applies the rates to a publish whose header has arrived. It reports false if the
 // publish has not had its turn and must be held.
-func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, size int) (admitted bool, err error) {
+func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Properties, size int) (admitted bool, err error) {
 	if !c.throttle.Limited() {
 		return true, nil
 	}
@@ -28,10 +30,11 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, size int) (admitt
 	if err := c.awaitHeld(0); err != nil { // a transaction follows the held publishes
 		return false, err
 	}
-	if !c.awaitTurn(ch, describePublish(m, size)) || ch.closing {
+	p := describePublish(m, props, size)
+	if !c.awaitTurn(ch, p) || ch.closing {
 		return false, nil
 	}
-	refusal := c.throttle.Refusal(m.Exchange, m.RoutingKey) // it cannot wait for the body or for tx.commit
+	refusal := c.throttle.Refusal(p.To) // it cannot wait for the body or for tx.commit
 	if refusal == nil {
 		return true, nil
 	}
@@ -42,8 +45,10 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, size int) (admitt
 	return false, ch.content.abort(asException(c.kernelException(refusal)))
 }
 
-func describePublish(m *wire.BasicPublish, size int) quota.Publish {
-	return quota.Publish{To: quota.ToExchange(m.Exchange, m.RoutingKey), Messages: 1, Bytes: size}
+func describePublish(m *wire.BasicPublish, props *wire.Properties, size int) quota.Publish {
+	to := topology.ExchangePublish{Exchange: m.Exchange, Key: m.RoutingKey}
+	to.MoreKeys, to.Retain = amqpmessage.Routing(m.Exchange, props)
+	return quota.Publish{To: quota.ToExchange(to), Messages: 1, Bytes: size}
 }
 
 // awaitTurn waits until a publish may proceed. It reports false if the publish must be held instead.
@@ -75,7 +80,9 @@ func (c *conn) sleep(d time.Duration) bool {
 func (c *conn) admitHeld(h *heldPublish) bool {
 	b := &c.blocked
 	if !h.admitted {
-		b.pause = c.throttle.Delay(describePublish(&h.method, len(h.header)+len(h.body)))
+		var props wire.Properties
+		_, _, _ = wire.ParseHeader(h.header, &props) // validated on arrival
+		b.pause = c.throttle.Delay(describePublish(&h.method, &props, len(h.header)+len(h.body)))
 		h.admitted = b.pause == 0
 	}
 	switch {

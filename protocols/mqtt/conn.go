@@ -98,6 +98,7 @@ type readerState struct {
 	names        names
 
 	throttle quota.Throttle
+	examined bool      // admitLargePublish has seen the incomplete PUBLISH
 	admitted bool      // the incomplete PUBLISH has had its turn
 	pingedAt time.Time // see answerUnreadPing
 }

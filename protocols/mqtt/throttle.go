@@ -15,6 +15,7 @@ const pingInterval = 500 * time.Millisecond
 
 // admitPublish is awaitTurn for a complete PUBLISH, unless that has had its turn.
 func (c *conn) admitPublish(topic string, size int) error {
+	c.examined = false
 	if c.admitted {
 		c.admitted = false
 		return nil
@@ -49,17 +50,27 @@ func (c *conn) awaitTurn(topic string, size int) error {
 }
 
 // admitLargePublish is awaitTurn for a PUBLISH that is about to need memory from the node's budget,
-// which it must not hold while it waits.
+// which it should not hold while it waits. If its first 64 KiB do not name the topic, its permission is
+// unknown, and it takes its turn when it is complete.
 func (c *conn) admitLargePublish() error {
 	first, size := c.reader.PendingLarge()
-	if size == 0 || first>>4 != wire.Publish || c.admitted {
+	if size == 0 || first>>4 != wire.Publish || c.examined {
 		return nil
 	}
-	c.admitted = true
+	c.examined = true
 	if !c.throttle.Limited() {
 		return nil
 	}
-	return c.awaitTurn(string(c.reader.PendingTopic()), size)
+	name, alias := c.reader.PendingTopic(c.version)
+	topic := string(name)
+	if alias > 0 && alias < len(c.aliases) {
+		topic = c.aliases[alias]
+	}
+	if topic == "" {
+		return nil
+	}
+	c.admitted = true
+	return c.awaitTurn(topic, size)
 }
 
 // answerUnreadPing sends PINGRESP in case the unread input has a PINGREQ. That may be behind

@@ -257,16 +257,14 @@ func (c *Client) checkKeys(table *routing.Table, exchange string, keys ...string
 	return nil
 }
 
-// MayPublish reports whether the user may publish to an exchange with a routing key.
-func (c *Client) MayPublish(table *routing.Table, exchange, key string) bool {
-	return c.May(kernel.Write, KindExchange, exchange) && c.checkKeys(table, exchange, key) == nil
-}
-
 // AllowName checks a publish to an MQTT topic, which counts as one to ExchangeTopic.
 func (c *Client) AllowName(name string) error { return c.denied(c.checkName(name)) }
 
-// MayPublishName reports whether AllowName would succeed.
-func (c *Client) MayPublishName(name string) bool { return c.checkName(name) == nil }
+// MayPublishName reports whether AllowName would succeed, and for the address of a queue AllowReply too.
+func (c *Client) MayPublishName(name string) bool {
+	queue, isReply := strings.CutPrefix(name, kernel.QueueAddressPrefix)
+	return c.checkName(name) == nil && (!isReply || c.checkReply(queue) == nil)
+}
 
 func (c *Client) checkName(name string) error {
 	if err := checkNotSystem(kernel.ExchangeTopic, name); err != nil {
@@ -283,11 +281,13 @@ func (c *Client) checkName(name string) error {
 
 // AllowReply checks an MQTT reply to a queue. Write on the queue is enough, so that
 // responders need not have write on the default exchange, which reaches every queue.
-func (c *Client) AllowReply(queue string) error {
+func (c *Client) AllowReply(queue string) error { return c.denied(c.checkReply(queue)) }
+
+func (c *Client) checkReply(queue string) error {
 	if c.May(kernel.Write, KindTopic, queue) {
 		return nil
 	}
-	return c.Allow(kernel.Write, KindExchange, kernel.ExchangeDefault)
+	return c.check(kernel.Write, KindExchange, kernel.ExchangeDefault)
 }
 
 // AllowGroup checks that the user may read a share group: by the name it has as

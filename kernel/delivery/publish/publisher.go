@@ -210,10 +210,8 @@ func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.
 	if exchange != kernel.ExchangeTopic {
 		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
 	}
-	if kernel.KeyIsName(key) { // ToExchange also accepts it if it is permitted as a routing key
-		if err := p.client.AllowName(key); err != nil {
-			return 0, err
-		}
+	if err := p.client.AllowRetain(key); err != nil {
+		return 0, err
 	}
 	p.begin(Options{Retain: true})
 	defer p.end()

@@ -167,21 +167,14 @@ func (p *Publisher) byKey(table *routing.Table, exchange, key string) *resolvedR
 // resolveKey resolves a publish to an exchange. It checks permission before existence,
 // so that a refusal reveals nothing.
 func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange, key string) *resolvedRoute {
-	if err := c.Allow(kernel.Write, topology.KindExchange, exchange); err != nil {
+	if err := c.AllowPublish(table, &topology.ExchangePublish{Exchange: exchange, Key: key}); err != nil {
 		return &resolvedRoute{err: err}
-	}
-	if x, _, ok := table.Exchange(exchange); ok && x.Internal {
-		return &resolvedRoute{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
-			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.Tenant().Name())}
 	}
 	var m routing.Match
 	from := c.Sender()
 	msg := routing.Message{Key: key, Sender: from}
 	if !table.Route(&m, exchange, &msg) {
 		return &resolvedRoute{err: topology.NoExchange(c.Tenant().Name(), exchange)}
-	}
-	if err := c.AllowKeys(table, exchange, key); err != nil {
-		return &resolvedRoute{err: err}
 	}
 	noQueue := missesQueue(exchange, &m)
 	logs := s.addLogs(nil, table, &m, &msg)

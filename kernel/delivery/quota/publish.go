@@ -16,6 +16,8 @@ type Publish struct {
 type Destination struct {
 	kind           destinationKind
 	exchange, name string
+	moreKeys       []string
+	retain         bool
 }
 
 type destinationKind uint8
@@ -27,11 +29,11 @@ const (
 )
 
 // ToExchange returns the destination of a publish to an exchange.
-func ToExchange(exchange, key string) Destination {
-	return Destination{kind: toExchange, exchange: exchange, name: key}
+func ToExchange(p topology.ExchangePublish) Destination {
+	return Destination{kind: toExchange, exchange: p.Exchange, name: p.Key, moreKeys: p.MoreKeys, retain: p.Retain}
 }
 
-// ToMQTT returns the destination of a publish to an MQTT topic. name is empty if it is not known yet.
+// ToMQTT returns the destination of a publish to an MQTT topic.
 func ToMQTT(name string) Destination { return Destination{kind: toMQTT, name: name} }
 
 // ToTopic returns the destination of a Kafka batch. name is empty if no topic can have it.
@@ -39,14 +41,12 @@ func ToTopic(name string) Destination { return Destination{kind: toTopic, name: 
 
 // permits reports whether a client may publish to the destination. It logs no denial.
 func (d *Destination) permits(c *topology.Client) bool {
-	switch {
-	case d.kind == toExchange:
-		return c.MayPublish(c.Tenant().Table(), d.exchange, d.name)
-	case d.kind == toMQTT && d.name == "":
-		return c.May(kernel.Write, topology.KindExchange, kernel.ExchangeTopic)
-	case d.kind == toMQTT:
+	switch d.kind {
+	case toExchange:
+		return c.MayPublish(c.Tenant().Table(), &topology.ExchangePublish{Exchange: d.exchange, Key: d.name, MoreKeys: d.moreKeys, Retain: d.retain})
+	case toMQTT:
 		return c.MayPublishName(d.name)
-	case d.kind == toTopic:
+	case toTopic:
 		return d.name != "" && c.May(kernel.Write, topology.KindTopic, d.name)
 	}
 	return true
@@ -64,6 +64,9 @@ type lastPermitted struct {
 }
 
 func (l *lastPermitted) permits(c *topology.Client, to *Destination) bool {
+	if len(to.moreKeys) > 0 || to.retain {
+		return to.permits(c)
+	}
 	permissions, revision := c.Permissions(), c.Tenant().Table().Revision()
 	if l.permissions == permissions && l.revision == revision && l.kind == to.kind && string(l.name) == to.name && string(l.exchange) == to.exchange {
 		return true

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota/quotapb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
@@ -128,15 +127,16 @@ func (t *Throttle) setRefused(refused bool) {
 // Refusal returns and logs CodeAccessRefused if the publish to an exchange that has just had its turn
 // lacks a permission. The tenant has not been charged for it. A caller that does not pass it to the
 // kernel at once must therefore refuse it now, or the client could gain the permission in between.
-func (t *Throttle) Refusal(exchange, key string) error {
+func (t *Throttle) Refusal(to Destination) error {
 	if !t.Limited() || !t.limits.refused {
 		return nil
 	}
-	exchange, key = strings.Clone(exchange), strings.Clone(key) // the error keeps them
-	if err := t.client.Allow(kernel.Write, topology.KindExchange, exchange); err != nil {
-		return err
+	// The error keeps the names.
+	p := topology.ExchangePublish{Exchange: strings.Clone(to.exchange), Key: strings.Clone(to.name), Retain: to.retain}
+	for _, key := range to.moreKeys {
+		p.MoreKeys = append(p.MoreKeys, strings.Clone(key))
 	}
-	return t.client.AllowKeys(t.client.Tenant().Table(), exchange, key)
+	return t.client.AllowPublish(t.client.Tenant().Table(), &p)
 }
 
 // Delay returns 0 if a publish may proceed, and counts it. Otherwise it returns a pause. The publish

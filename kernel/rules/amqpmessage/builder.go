@@ -388,11 +388,7 @@ func (b *Builder) extractCC(content []byte) ([]byte, error) {
 		if w.Tag != 'A' {
 			return nil, badHeaderType(name, w.Tag)
 		}
-		for a := fieldtable.WalkArray(w.Value); a.Next(); {
-			if a.Tag == 'S' { // RabbitMQ ignores other elements
-				b.keys = append(b.keys, alias(a.Value))
-			}
-		}
+		b.keys = appendKeys(b.keys, w.Value)
 	}
 	if !secret {
 		return content, nil
@@ -401,6 +397,33 @@ func (b *Builder) extractCC(content []byte) ([]byte, error) {
 		return string(name) != headerBCC && !kernel.IsPublisherHeader(alias(name))
 	})
 	return b.withoutBCC, nil
+}
+
+// Routing returns what Keys and Retain would return after Build, without building the message. The
+// keys alias p.
+func Routing(exchange string, p *Properties) (keys []string, retain bool) {
+	if !p.Has(HasHeaders) {
+		return nil, false
+	}
+	for w := fieldtable.WalkTable(p.Headers); w.Next(); {
+		switch name := alias(w.Name); {
+		case name == headerRetain:
+			retain = retain || exchange == kernel.ExchangeTopic && isTrue(w.Tag, w.Value)
+		case (name == headerCC || name == headerBCC) && w.Tag == 'A':
+			keys = appendKeys(keys, w.Value)
+		}
+	}
+	return keys, retain
+}
+
+// appendKeys appends the routing keys in the array of a CC or BCC header, which they alias.
+func appendKeys(keys []string, array []byte) []string {
+	for a := fieldtable.WalkArray(array); a.Next(); {
+		if a.Tag == 'S' { // RabbitMQ ignores other elements
+			keys = append(keys, alias(a.Value))
+		}
+	}
+	return keys
 }
 
 func badHeaderType(header string, tag byte) error {

@@ -85,27 +85,33 @@ func (r *Reader) First() (first byte, ok bool) {
 }
 
 // PendingLarge returns the first byte and the size of the incomplete packet at which Take has
-// stopped, if it needs memory from Grow. Otherwise size is 0.
+// stopped, once it fills the buffer that needs no memory from Grow. Otherwise size is 0.
 func (r *Reader) PendingLarge() (first byte, size int) {
-	if r.need <= readerLarge || r.r == r.w {
+	if r.need <= readerLarge || r.Buffered() < readerLarge {
 		return 0, 0
 	}
 	return r.buf[r.r], r.need
 }
 
-// PendingTopic returns the topic name of the PUBLISH that PendingLarge reports, or nil if the name is
-// invalid or has not arrived. It aliases the buffer.
-func (r *Reader) PendingTopic() []byte {
+// PendingTopic returns the topic name of the PUBLISH that PendingLarge reports, which aliases the
+// buffer, or else its Topic Alias. Both are zero if they are invalid or have not arrived.
+func (r *Reader) PendingTopic(version byte) (topic []byte, alias int) {
 	rest := r.buf[r.r+1 : r.w]
-	_, n, err := varint(rest)
-	if err != nil || n == 0 {
-		return nil
+	_, n, _ := varint(rest) // checked by Take
+	body := rest[n:]
+	if topic, _, ok := cutBytes(body); ok && len(topic) > 0 && checkTopic(topic) == nil {
+		return topic, 0
 	}
-	topic, _, ok := cutBytes(rest[n:])
-	if !ok || checkTopic(topic) != nil {
-		return nil
+	var m Message
+	if m.Parse(version, r.buf[r.r], body) != nil {
+		return nil, 0
 	}
-	return topic
+	for m.Properties.Next() {
+		if m.Properties.ID == PropTopicAlias {
+			return nil, int(m.Properties.Num)
+		}
+	}
+	return nil, 0
 }
 
 // Buffered returns the number of buffered bytes that Take has not returned.
