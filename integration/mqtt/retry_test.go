@@ -64,6 +64,21 @@ func TestRetrySetsTheRetainedMessageThatItsFirstAttemptDidNot(t *testing.T) {
 	wantRetained(t, b.Addresses, "state", "on")
 }
 
+// A node must not recognize the second retry alone.
+func TestRetriesAfterARestartLeaveTheLastValueRetained(t *testing.T) {
+	b := harness.Start(t)
+	open(t, b.Addresses, clean(wire.V5)).retain(1, "dev/state", "old", withID("1")...)
+	b.Stop()
+	b.Run()
+	open(t, b.Addresses, clean(wire.V5)).retain(1, "dev/state", "new", withID("2")...)
+	b.Kill()
+	b.Run()
+	p := open(t, b.Addresses, clean(wire.V5))
+	p.retain(1, "dev/state", "old", withID("1")...)
+	p.retain(1, "dev/state", "new", withID("2")...)
+	wantRetained(t, b.Addresses, "dev/state", "new")
+}
+
 func TestRetryThroughAnotherNodeKeepsANewerRetainedMessage(t *testing.T) {
 	nodes := startCluster(t).Nodes
 	_, ch := nodes[1].DialAMQP(t)

@@ -55,6 +55,7 @@ type Service struct {
 	unwatch func()
 	stores  *leader.Terms[*indexer]
 	written duplicate.Filter // see isRetry
+	started int64            // in Unix milliseconds; see noteIDs
 }
 
 // New returns a Service. It must be called before the host leads a group.
@@ -66,7 +67,7 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Service{cfg: cfg, budget: NewBudget(l.Memory)}
+	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), started: cfg.Now().UnixMilli()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*indexer]{Open: s.open, Run: (*indexer).run})
 	s.unwatch = cfg.View.Watch(s.watch)

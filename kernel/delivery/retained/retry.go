@@ -10,7 +10,8 @@ import (
 // Every replica notes the deduplication IDs in the retained messages that it applies, so a new leader
 // knows them too. The leader leaves out the write of a retry whose ID it has noted.
 
-// noteIDs records the deduplication IDs of committed writes.
+// noteIDs records the deduplication IDs of committed writes. It leaves out those from before the start:
+// the log has only the later ones, and the retry of an earlier one would pass and stay retained.
 func (s *Service) noteIDs(written []kernel.KV) {
 	for _, kv := range written {
 		if !IsKey(kv.Key) || !bytes.Contains(kv.Value, []byte(kernel.HeaderDedup)) {
@@ -21,9 +22,11 @@ func (s *Service) noteIDs(written []kernel.KV) {
 			continue // the indexer reports it
 		}
 		r, _ := ReadMessage(message) // a corrupt one has no headers
+		if r.Timestamp < s.started {
+			continue
+		}
 		for _, h := range r.Headers {
 			if h.Key == kernel.HeaderDedup {
-				// Not the current time, because the write may be replayed from an old log.
 				s.written.Succeeded(duplicate.NewKey(kv.Key, kernel.NewDedupID(h.Value)), r.Timestamp)
 				break
 			}
