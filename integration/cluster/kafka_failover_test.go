@@ -53,7 +53,7 @@ func exchange[R kmsg.Response](w *wire, q kmsg.Request, version int16) R {
 	w.t.Helper()
 	q.SetVersion(version)
 	w.last++
-	harness.Must(w.t, w.conn.SetDeadline(time.Now().Add(harness.Timeout)))
+	harness.Must(w.t, w.conn.SetDeadline(time.Now().Add(majorityWait+harness.Timeout)))
 	_, err := w.conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, q, w.last))
 	harness.Must(w.t, err)
 	head := make([]byte, 8)

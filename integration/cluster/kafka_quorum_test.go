@@ -33,9 +33,13 @@ func (w *wire) produceOne(topic string, id [16]byte) (code int16, took time.Dura
 	return code, time.Since(begin)
 }
 
-// Without a quorum, Kafka requests fail promptly with retriable errors, and new clients
-// get no authentication error. A connection closes only after a batch with an unknown
-// outcome.
+// majorityWait is how long a publish waits for a data group without a majority: 10 s at the former
+// leader, and 30 s for the next.
+const majorityWait = 40 * time.Second
+
+// Without a quorum, a batch in flight waits for majorityWait, other Kafka requests fail promptly with
+// retriable errors, and new clients get no authentication error. A connection closes only after a
+// batch with an unknown outcome.
 func TestNoMajorityHoldsKafka(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
@@ -50,12 +54,12 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	for _, n := range k.c.Nodes[1:] {
 		n.Kill()
 	}
-	for range 2 {
+	for _, limit := range []time.Duration{majorityWait + answerTime, 2 * answerTime} {
 		code, took := w.produceOne("t", id)
 		switch {
 		case code == 0 || !kerr.IsRetriable(kerr.ErrorForCode(code)):
 			t.Errorf("produce = %v, want a retriable error", kerr.ErrorForCode(code))
-		case took > 2*answerTime: // an in-flight batch times out after ten seconds
+		case took > limit:
 			t.Errorf("produce error %v came too late: %v", kerr.ErrorForCode(code), took)
 		default:
 			t.Logf("produced: %v after %v", kerr.ErrorForCode(code), took.Round(time.Millisecond))

@@ -176,9 +176,8 @@ func (s *streamer) waitProgress() {
 	harness.Wait(s.t, recoveryTimeout, s.topic+" goes on", func() bool { return s.count.Load() > from+2*windowOf })
 }
 
-// A step-down never refuses QoS 1 or 2 publishes. Queued ones go to the next leader;
-// in-flight ones close the connection so that the client resends. Every acked message is
-// stored, exactly once with QoS 2.
+// A step-down neither refuses QoS 1 or 2 publishes nor closes their connections: the next leader
+// stores those in flight. Every acked message is stored, exactly once with QoS 2.
 func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -220,16 +219,14 @@ func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	all()
 	stop()
 	running.Wait()
-	ended := 0
 	for _, s := range list {
 		t.Logf("%s: %d answered, ended: %v", s.topic, len(s.answered), s.ended)
 		if len(s.refused) > 0 {
 			t.Errorf("%s was refused: %v", s.topic, s.refused)
 		}
-		ended += s.ended["DISCONNECT 0x80"]
-	}
-	if ended == 0 {
-		t.Error("nothing was in flight")
+		if len(s.ended) > 0 {
+			t.Errorf("connections of %s: got %v ended, want none", s.topic, s.ended)
+		}
 	}
 	checkStreams(t, c.Nodes[0], list)
 }
