@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -72,6 +73,12 @@ func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 func TestShrinkRemovesNodesThatReturnOnlyAsNewInstances(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 4, DataGroups: 1, Args: []string{"--cluster-instance", "first"}})
 	stays, surplus := c.Nodes[0], c.Nodes[2:]
+	for size, passes := range map[string]bool{"4": true, "3": false} { // a refused login matters only if nodes must go
+		cmd := exec.Command(harness.Binary(t), "cluster", "shrink", size, "--if-reachable", "--url", "http://"+stays.HTTP, "--user", harness.ClusterUser, "--password", "wrong")
+		if out, err := cmd.CombinedOutput(); (err == nil) != passes {
+			t.Errorf("shrink to %s with a wrong password: got %q and error %v, want success: %t", size, out, err, passes)
+		}
+	}
 	surplus[0].Kill() // it does not learn of its removal
 	wantCommand(t, stays, "cluster shrink 2", 0, "node 3 removed\nnode 4 removed")
 	wantCommand(t, stays, "cluster shrink 2", 0, "no node above 2")

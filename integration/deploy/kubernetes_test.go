@@ -140,6 +140,14 @@ func testChartGrowsFromOneNode(t *testing.T) {
 	underLedger(t, "grow to 3", only, func(t *testing.T) { in.resize(t, 3) })
 	storeBacklog(t, only[0], "three")
 
+	// A rollback must not delete the pods of nodes that it could not remove.
+	setPassword := in.kubectl(`patch secret login --patch '{"stringData": {"password": "%s"}}'`)
+	sh(t, setPassword, "wrong")
+	wantFailure(t, "trivium-shrink", "helm rollback trivium 1 --namespace %s", in.namespace)
+	sh(t, "helm rollback trivium 2 --namespace %s", in.namespace) // it keeps the size, and so needs no login
+	sh(t, setPassword, harness.ClusterPassword)
+	in.wantSize(t, 3)
+
 	// Without a quorum no node can be removed, so the upgrade must fail and change nothing.
 	sh(t, "%s; %s", in.kubectl("scale statefulset trivium --replicas 1"), in.kubectl("wait --for delete pod/trivium-2 pod/trivium-3 --timeout 2m"))
 	wantFailure(t, "trivium-shrink", "%s", in.upgrade("replicas=1"))
@@ -150,6 +158,11 @@ func testChartGrowsFromOneNode(t *testing.T) {
 		sh(t, "%s --force-conflicts", in.upgrade("replicas=1")) // kubectl scale has taken over the field
 		in.wantSize(t, 1)
 	})
+
+	// The volume outlives the release, and serves the next one under another user ID.
+	sh(t, "helm uninstall trivium --namespace %s; %s", in.namespace, in.kubectl("wait --for delete pod/trivium-1 --timeout 2m"))
+	sh(t, "%s", in.upgrade("replicas=1,podSecurityContext.runAsUser=1234,podSecurityContext.fsGroup=1234"))
+	await(t, "/share/src/trivium health --url http://%s", only[0].HTTP) // the name has a new address
 	checkBacklog(t, only[0], "one")
 	checkBacklog(t, only[0], "three")
 }

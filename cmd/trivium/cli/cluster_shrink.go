@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -33,7 +37,7 @@ func (a *app) clusterShrink() *cobra.Command {
 		if ifReachable {
 			var s clusterInfo
 			switch err := c.get("cluster", &s); {
-			case refusesLogin(err): // the cluster runs, and may have surplus nodes
+			case refusesLogin(err) && !hasAtMost(c, size):
 				return err
 			case err != nil:
 				return a.report(start, map[string]any{"removed": []string{}}, "no node removed, because the status is not available: %v", err)
@@ -49,7 +53,7 @@ func (a *app) clusterShrink() *cobra.Command {
 	})
 	cmd.Long = "Remove all nodes whose ID is above SIZE, one at a time and as `trivium cluster remove` does.\n" +
 		"Unreachable nodes go first. The Helm chart runs this before it deletes pods."
-	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if no node can report the cluster's status; a refused login still fails")
+	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if the cluster's status cannot be read, unless a cluster of more than SIZE nodes refuses the login")
 	return cmd
 }
 
@@ -57,6 +61,26 @@ func (a *app) clusterShrink() *cobra.Command {
 func refusesLogin(err error) bool {
 	refusal, ok := errors.AsType[*apiError](err)
 	return ok && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, refusal.status)
+}
+
+// hasAtMost reports whether the metrics, which need no login, show that the cluster has at most size nodes.
+func hasAtMost(c *client, size int) bool {
+	req, err := http.NewRequestWithContext(c.ctx, http.MethodGet, strings.TrimSuffix(c.base, "api/")+"metrics", nil)
+	if err != nil {
+		return false
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(io.LimitReader(resp.Body, maxResponse))
+	members := 0
+	for _, m := range families["trivium_cluster_members"].GetMetric() {
+		members += int(m.GetGauge().GetValue())
+	}
+	return err == nil && members > 0 && members <= size
 }
 
 // shrink removes the nodes above size, and returns their names.
