@@ -105,5 +105,8 @@ spec:
   names: {kind: ServiceMonitor, plural: servicemonitors}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
 END
-kubectl wait --for=create node/sandbox serviceaccount/default --timeout=5m
+# kubectl fails at once if several of the objects that it waits for are missing.
+for object in node/sandbox serviceaccount/default; do
+	kubectl wait --for=create $object --timeout=5m
+done
 kubectl wait --for=condition=Ready node/sandbox --timeout=5m
