@@ -267,14 +267,6 @@ var deletionRules = map[string]func(x *crossing){
 		x.declare(nil, amqp.Table{"x-max-length-bytes": 4, "x-overflow": "reject-publish"})
 		x.send(amqp.Publishing{}, "1", "too large", "3")
 		x.begin()
-		if x.transfer.remoteTarget { // it gets the refusal of a full queue, and waits
-			x.expectIn(x.target, "1")
-			x.api.Must(x.t, "DELETE", "queues/%2F/"+x.target, nil)
-			_, err := x.QueueDeclare(x.target, true, false, false, false, nil)
-			harness.Must(x.t, err)
-			x.expectIn(x.target, "too large")
-			return
-		}
 		x.expectIn(x.target, "1", "3")
 		if x.shovel != "" {
 			x.api.await(x.shovel, "the refusal", func(s status) bool { return s.Refused+s.DeadLettered == 1 && s.Forwarded == 2 })
