@@ -46,7 +46,9 @@ func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
 		}
 	}
 	lostID, staysID := homeClientID(t, other, "lost"), homeClientID(t, other, "stays")
-	harness.Must(t, a.ch.QueueBind("q", "$SYS.clients.*.disconnected", "amq.topic", false, nil))
+	for _, id := range []string{lostID, staysID} { // the events of the clients that found the IDs may be late
+		harness.Must(t, a.ch.QueueBind("q", "$SYS.clients."+id+".disconnected", "amq.topic", false, nil))
+	}
 	connect(lost, lostID)
 	stays := connect(other, staysID)
 	lost.Kill()
